@@ -59,10 +59,19 @@ def print_layout(layout: api.LayoutInfo) -> None:
     paragraph(f"cluster {layout.cluster}   layout epoch {layout.epoch}   code {layout.code}")
     cells = [(row.code, _set_state(row), _count_by_node(row.positions)) for row in layout.sets]
     table(("code", "state", "drives on nodes"), cells)
+    paragraph(_describe_erasure_sets(layout))
     changing = ", and is being changed" if layout.is_system_changing else ""
     paragraph(f"the cluster's configuration is on {_count_by_node(layout.system)}{changing}")
     if layout.unused_drives:
         paragraph(f"drives that hold no objects are on {_count_by_node(layout.unused_drives)}")
+
+
+def _describe_erasure_sets(layout: api.LayoutInfo) -> str:
+    width = sum(map(int, layout.code.split("+")))
+    drives = sum(len(row.positions) for row in layout.sets)
+    if drives == width:
+        return "all objects are on one erasure set, which has every drive in this table"
+    return f"each object is on an erasure set of {width} of these {drives} drives"
 
 
 def _set_state(row: api.SetInfo) -> str:

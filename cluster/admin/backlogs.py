@@ -47,7 +47,7 @@ async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
         or name in overflows
     }
     listed = await _list_queues(core, backlogs, overflows, now_ms)
-    listed.sort(key=lambda one: (not one.dropped, -one.bytes, one.name))
+    listed.sort(key=lambda queue: (not queue.dropped, -queue.bytes, queue.name))
     total = sum(size.bytes for size in sizes.values())
     return QueueReport(
         bytes=total,
@@ -67,14 +67,14 @@ async def _list_queues(
     listed = []
     for owner, subscribers in by_owner.items():
         names = {} if owner is None else await owner.describe(subscribers)
-        for one in subscribers:
-            size = sizes.get(one)
-            overflow = overflows.get(one, Overflow())
+        for subscriber in subscribers:
+            size = sizes.get(subscriber)
+            overflow = overflows.get(subscriber, Overflow())
             dropped = 0 if owner is not None and owner.is_lossless else overflow.changes
-            if size is not None or (dropped and one in names):
+            if size is not None or (dropped and subscriber in names):
                 listed.append(
                     QueueInfo(
-                        name=names.get(one, one),
+                        name=names.get(subscriber, subscriber),
                         changes=size.changes if size else 0,
                         bytes=size.bytes if size else 0,
                         oldest_seconds=max(0, now_ms - size.oldest_ms) / 1000 if size else 0,
@@ -88,18 +88,18 @@ async def _list_queues(
 def list_queue_warnings(report: QueueReport, *, is_space_short: bool) -> Iterator[str]:
     """Yields a warning for each backlog that is old, takes scarce space, or has lost changes. Pure."""
     is_near_limit = report.limit_ratio >= 0.5
-    for one in report.backlogs:
-        advice = f": see `{one.advice}`" if one.advice else ""
-        is_large = one.bytes * _MOST_LISTED > report.bytes
-        has_overflowed = bool(one.dropped and one.changes)  # it may be far below the limit now
+    for queue in report.backlogs:
+        advice = f": see `{queue.advice}`" if queue.advice else ""
+        is_large = queue.bytes * _MOST_LISTED > report.bytes
+        has_overflowed = bool(queue.dropped and queue.changes)  # it may be far below the limit now
         is_in_the_way = is_large and (is_near_limit or is_space_short)
-        if one.oldest_seconds > _STALE_SECONDS or has_overflowed or is_in_the_way:
-            size = f"{max(one.bytes / (1 << 20), 0.1):,.1f} MiB"
-            yield f"the backlog of {one.name} takes about {size} (changes: {one.changes:,}){advice}"
-        if one.dropped:
+        if queue.oldest_seconds > _STALE_SECONDS or has_overflowed or is_in_the_way:
+            size = f"{max(queue.bytes / (1 << 20), 0.1):,.1f} MiB"
+            yield f"the backlog of {queue.name} takes about {size} (changes: {queue.changes:,}){advice}"
+        if queue.dropped:
             yield (
-                f"{one.dropped:,} changes for {one.name} were dropped at the limit of the queues, and will never be "
-                "delivered"
+                f"{queue.dropped:,} changes for {queue.name} were dropped at the limit of the queues, and will "
+                "never be delivered"
             )
     if is_near_limit and report.backlogs:
         yield (

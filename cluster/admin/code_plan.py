@@ -50,9 +50,8 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
         raise ConfigError(f"{refusal} {error}") from error
     # Going back must always be possible, because it is the way out of a change that has filled a drive.
     is_reversal = layout.code_change is not None and target in layout.code_change.former
-    lack = _describe_outage(inventory, disks, wide) or _describe_lack(
-        inventory, disks, on_the_way, after
-    )
+    outage = _describe_outage(inventory, disks, wide)
+    lack = outage or _describe_lack(inventory, disks, on_the_way, after)
     if lack and not is_reversal:
         raise ConfigError(f"{refusal} {lack}")
     now = tolerates(as_repaired(layout))
@@ -84,7 +83,7 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
 def _describe_outage(inventory: Inventory, disks: Sequence[Disk], wide: Assignment) -> str | None:
     """Says that too few drives are in service. Until a change has ended, it needs those of the wider code."""
     needed = wide.n
-    serving = sum(inventory.state_of(DriveId(one.id)) in ANSWERING for one in disks)
+    serving = sum(inventory.state_of(DriveId(disk.id)) in ANSWERING for disk in disks)
     if serving >= needed:
         return None
     return (

@@ -1,4 +1,4 @@
-"""Describes a change of the erasure code that is in progress, or advises one, for the status of the cluster."""
+"""Describes a change of the erasure code that is in progress, or advises entry, for the status of the cluster."""
 
 from collections.abc import Sequence
 from functools import lru_cache, partial
@@ -51,7 +51,7 @@ def describe_code_change(
 
 def _find_states(layout: Layout, drives: Sequence[DriveStatus]) -> list[DriveState]:
     placed = {ref.drive for ref in layout.holders}
-    return [one.state for one in drives if one.drive in placed]
+    return [status.state for status in drives if status.drive in placed]
 
 
 def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: RecodingProgress) -> str:
@@ -61,7 +61,8 @@ def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: Recoding
         return "background work is paused"
     if layout.is_gc_paused:
         return "garbage collection is paused after a forced recovery"
-    if len(usable_drives(layout)) < (n := layout.target_code(layout.partitions[0].id).n):
+    n = layout.target_code(0).n
+    if len(usable_drives(layout)) < n:
         return f"the code needs {n} drives: add a drive, or choose another code"
     if any(state in FULL for state in states):
         return "a drive is full: delete objects, or add a drive"
@@ -79,32 +80,31 @@ async def find_code_advice(core: Core, drives: Sequence[DriveStatus]) -> CodeAdv
         return None
     if any(state not in STAGING for state in _find_states(layout, drives)):
         return None  # the change could only wait
-    size = median_low(one.capacity for one in layout.drives)
+    size = median_low(entry.capacity for entry in layout.drives)
     new = [
         DriveEntry(ref.drive, ref.node, size)
         for ref in core.rebalancer.known_drives()
         if ref.drive not in layout.entries and _is_active(layout, ref.node)
     ]
     serving = [
-        one
-        for one in (*usable_drives(layout), *new)
-        if core.layout_drives.drive(one.ref).state in ANSWERING
+        entry
+        for entry in (*usable_drives(layout), *new)
+        if core.layout_drives.drive(entry.ref).state in ANSWERING
     ]
     disks = tuple(disks_of(layout, serving))
-    weakest = min((layout.code_of(one) for one in layout.by_set), key=lambda code: code.m)
-    return await core.runtime.offload(partial(_advise, disks, weakest))
+    return await core.runtime.offload(partial(_advise, disks, layout.code))
 
 
 def _is_active(layout: Layout, node: int) -> bool:
-    return any(one.node == node and one.state == "active" for one in layout.nodes)
+    return any(entry.node == node and entry.state == "active" for entry in layout.nodes)
 
 
 @lru_cache(maxsize=1)
 def _advise(disks: tuple[Disk, ...], code: Code) -> CodeAdvice | None:
-    found = advise_code(disks, code.k, code.m)
-    if found is None:
+    ratings = advise_code(disks, code.k, code.m)
+    if ratings is None:
         return None
-    now, better = found
+    now, better = ratings
     return CodeAdvice(code=f"{better.k}+{better.m}", benefit=_describe_benefit(now, better))
 
 
@@ -116,6 +116,7 @@ def _describe_benefit(now: Rating, better: Rating) -> str:
     elif better.safety > now.safety:
         benefits.append(f"survive the loss of {'a drive' if parity == 1 else f'{parity} drives'}")
     # Without parity, the present drives are not all in use, so the space cannot be compared.
-    if now.m and abs(change := round(100 * (better.usable_bytes / now.usable_bytes - 1))) > 1:
-        benefits.append(f"have {abs(change)}% {'more' if change > 0 else 'less'} usable space")
+    percent = round(100 * (better.usable_bytes / now.usable_bytes - 1)) if now.m else 0
+    if abs(percent) > 1:
+        benefits.append(f"have {abs(percent)}% {'more' if percent > 0 else 'less'} usable space")
     return " and ".join(benefits)

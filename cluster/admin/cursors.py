@@ -11,12 +11,14 @@ _POSITION = re.compile(r"([0-9]{1,20})-([0-9]{1,16})")
 
 def parse_cursor(cursor: str) -> dict[int, int]:
     """Returns the position of each node. Raises ConfigError."""
+    if not cursor:
+        return {}
     positions = {}
-    for part in cursor.split(".") if cursor else ():
-        found = _POSITION.fullmatch(part)
-        if found is None:
+    for part in cursor.split("."):
+        match = _POSITION.fullmatch(part)
+        if match is None:
             raise ConfigError("the cursor is invalid: pass that of the previous response, or none")
-        positions[int(found[1])] = int(found[2])
+        positions[int(match[1])] = int(match[2])
     return positions
 
 

@@ -28,7 +28,9 @@ async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, Dr
     layout = core.layout
     drives = [core.layout_drives.drive(ref) for ref in layout.all_drives()]
     statuses = {status.drive: status for status in await ask_statuses(drives)}
-    nodes = frozenset(n for n in layout.members if n == core.me or core.peers.node(n).is_up)
+    nodes = frozenset(
+        node for node in layout.members if node == core.me or core.peers.node(node).is_up
+    )
     reachable = [ref.drive for ref in layout.all_drives() if ref.node in nodes]
     rolled_back = frozenset(drive for drive in reachable if statuses[drive].is_quarantined)
     answering = {drive for drive in reachable if statuses[drive].state in ANSWERING}

@@ -21,11 +21,10 @@ from cluster.admin.revocation import list_revocation_warnings
 from cluster.admin.slow_drives import warn_of_slow_drives
 from cluster.admin.space_warnings import list_space_warnings
 from cluster.admin.state_disks import list_state_warnings
-from cluster.base.ids import PartitionId
 from cluster.drives.disk_errors import RECENT_DAYS
 from cluster.drives.drive import ANSWERING, FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
-from cluster.layout.document import describe_partition
+from cluster.layout.document import Layout, describe_partition
 from cluster.layout.members import EXCLUDED, REMOVED, NodeEntry
 from cluster.layout.names import node_names
 from cluster.node.core import Core
@@ -40,7 +39,7 @@ from cluster.topology.changes.drive_list import is_retiring
 def list_warnings(
     node: Node,
     drives: Sequence[DriveStatus],
-    sets: Sequence[SetHealth],
+    health: SetHealth,
     queues: QueueReport | None,
     tiers: Sequence[TierScrub],
     moves: MoveProgress,
@@ -56,49 +55,70 @@ def list_warnings(
         return [REMOVED]
     if node.copy_refusal:
         return [node.copy_refusal]
-    warnings = [*filter(None, [node.import_status, node.describe_outdated_secrets()])]
-    warnings += node.describe_import()
-    warnings += [*core.clock_watch.problems().values(), *core.copies.list_warnings()]
-    warnings += [*_warn_of_nodes(core), *_warn_of_drives(core, drives)]
-    warnings += warn_of_slow_drives(layout, drives, lag.slow)
-    warnings += _merge_local_warnings(core, lag)
-    warnings += [*_warn_of_failing_disks(core, drives), *warn_of_lost_ranges(layout, drives)]
-    warnings += [
-        f"{describe_partition(layout, PartitionId(one.set))} is out of space, so a PUT gets 507: {one.refusal}"
-        for one in sets
-        if one.is_full
+    suspicion = core.outbound.describe_suspicion() if node.waits is None else ""
+    warnings = [
+        suspicion,
+        node.import_status,
+        node.describe_outdated_secrets(),
+        *node.describe_import(),
+        *core.clock_watch.problems().values(),
+        *core.copies.list_warnings(),
+        *_warn_of_nodes(core),
+        *_warn_of_drives(core, drives),
+        *warn_of_slow_drives(layout, drives, lag.slow),
+        *_merge_local_warnings(core, lag),
+        *_warn_of_failing_disks(core, drives),
+        *warn_of_lost_ranges(layout, drives),
+        _warn_of_full_store(layout, health),
+        warn_of_placement(layout),
+        *list_move_warnings(layout, moves),
+        _warn_of_fork(layout),
+        *_warn_of_indexes(core, drives),
+        *_warn_of_backups(node),
+        *list_space_warnings(layout, drives),
+        *_warn_of_queues(queues, drives),
+        *(warning for tier in tiers for warning in tier.warnings),
+        *_warn_of_background_work(node, drives),
+        *(f"{unused.path}: {unused.detail}" for unused in node.plan.left_out),
+        *_warn_of_secrets(node),
+        *list_state_warnings(node, drives),
+        "" if node.waits is None else node.waits.reason,
+        *list_recovery_warnings(layout, core.describe_lost_quorum()),
+        *list_stall_warnings(
+            layout, core.layout_drives.find_down(), core.layout_drives.find_dropped()
+        ),
+        warn_of_redundancy(layout, drives),
+        _warn_of_single_machine(layout),
     ]
-    if placement := warn_of_placement(layout):
-        warnings.append(placement)
-    warnings += list_move_warnings(layout, moves)
-    if node.waits is None and (suspicion := core.outbound.describe_suspicion()):
-        warnings.insert(0, suspicion)
-    if layout.turned_off:
-        warnings.append(
-            f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, and this outbound work is off: "
-            f"{', '.join(layout.turned_off)}. If it has taken the place of that cluster, run `storectl cluster promote`"
-        )
-    warnings += [*_warn_of_indexes(core, drives), *_warn_of_backups(node)]
-    warnings += list_space_warnings(layout, drives)
+    return [warning for warning in dict.fromkeys(warnings) if warning]
+
+
+def _warn_of_full_store(layout: Layout, health: SetHealth) -> str:
+    if not health.is_full:
+        return ""
+    name = describe_partition(layout, layout.partitions[0].id)
+    return f"{name} is out of space, so a PUT gets 507: {health.refusal}"
+
+
+def _warn_of_fork(layout: Layout) -> str:
+    if not layout.turned_off:
+        return ""
+    return (
+        f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, and this outbound work is off: "
+        f"{', '.join(layout.turned_off)}. If it has taken the place of that cluster, run `storectl cluster promote`"
+    )
+
+
+def _warn_of_queues(queues: QueueReport | None, drives: Sequence[DriveStatus]) -> Iterator[str]:
     if queues is not None:
         is_space_short = any(drive.state in FULL for drive in drives)
-        warnings += list_queue_warnings(queues, is_space_short=is_space_short)
-    warnings += [warning for tier in tiers for warning in tier.warnings]
-    warnings += _warn_of_background_work(node, drives)
-    warnings += [f"{found.path}: {found.detail}" for found in node.plan.left_out]
-    warnings += _warn_of_secrets(node)
-    warnings += list_state_warnings(node, drives)
-    if node.waits is not None:
-        warnings.append(node.waits.reason)
-    warnings += list_recovery_warnings(layout, core.describe_lost_quorum())
-    down = core.layout_drives.find_down()
-    gone = core.layout_drives.find_dropped()
-    warnings += list_stall_warnings(layout, down, gone)
-    if redundancy := warn_of_redundancy(layout, drives):
-        warnings.append(redundancy)
-    if has_parity(layout) and len({layout.machines[entry.node] for entry in layout.nodes}) == 1:
-        warnings.append("all drives are on one node: the store is down whenever this machine is")
-    return list(dict.fromkeys(warnings))
+        yield from list_queue_warnings(queues, is_space_short=is_space_short)
+
+
+def _warn_of_single_machine(layout: Layout) -> str:
+    if has_parity(layout) and len(set(layout.machines.values())) == 1:
+        return "all drives are on one node: the store is down whenever this machine is"
+    return ""
 
 
 def _merge_local_warnings(core: Core, lag: WriteLag) -> list[str]:
@@ -227,21 +247,31 @@ def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
     may_have_failed = False
     for drive in drives:
         host = hosts.get(drive.drive, core.me)
-        is_unused = drive.drive not in placed and drive.state is DriveState.REBUILDING
-        if not drive.reason or is_unused or not core.is_up(host):
+        is_placed = drive.drive in placed
+        if not drive.reason or not core.is_up(host):
             continue
-        is_replaced = is_retiring(core.layout, drive.drive) and drive.drive not in placed
-        if is_replaced and drive.state not in ANSWERING:
-            continue  # it is only kept in case it returns
+        if not is_placed and _is_idle(core.layout, drive):
+            continue
         line = drive.reason if drive.path in drive.reason else f"{drive.path}: {drive.reason}"
-        listed = core.layout.entries.get(drive.drive)
-        if listed is not None and listed.state == "failed" and drive.drive not in placed:
+        if not is_placed and _is_marked_failed(core.layout, drive):
             line += ". The other drives have taken its place: `storectl drive replace` or `storectl drive retire` it"
         yield line if host == core.me or names[host] in line else f"{names[host]}: {line}"
-        if drive.drive in placed and drive.state in {DriveState.FAULTY, DriveState.MISSING}:
+        if is_placed and drive.state in {DriveState.FAULTY, DriveState.MISSING}:
             may_have_failed = True
     if may_have_failed:
         yield "if a disk has failed permanently, mount an empty one at its path and run `storectl drive replace`"
+
+
+def _is_idle(layout: Layout, drive: DriveStatus) -> bool:
+    """Returns whether a drive without a position is new, or was replaced and is only kept in case it returns."""
+    if drive.state is DriveState.REBUILDING:
+        return True
+    return is_retiring(layout, drive.drive) and drive.state not in ANSWERING
+
+
+def _is_marked_failed(layout: Layout, drive: DriveStatus) -> bool:
+    listed = layout.entries.get(drive.drive)
+    return listed is not None and listed.state == "failed"
 
 
 def _warn_of_failing_disks(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:

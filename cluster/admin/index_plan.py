@@ -32,16 +32,16 @@ def choose_targets(
     """
     if not places:
         return dict.fromkeys(chosen)
-    by_path = {one.directory: one for one in places}
+    by_path = {place.directory: place for place in places}
     targets = {
-        one.drive: by_path[one.index.directory]
-        for one in own
-        if one.index and one.index.directory in by_path
+        status.drive: by_path[status.index.directory]
+        for status in own
+        if status.index and status.index.directory in by_path
     }
 
     def count_indexes(place: IndexStatus) -> tuple[int, int]:
         """Returns the number of indexes on the disk, and in the directory."""
-        on_disk = [one for one in targets.values() if one.disk == place.disk]
+        on_disk = [target for target in targets.values() if target.disk == place.disk]
         return len(on_disk), on_disk.count(place)
 
     for drive in chosen:
@@ -66,23 +66,20 @@ def label_disks(inventory: Inventory, me: NodeId, targets: Targets) -> dict[Driv
     labels: dict[int, int] = {}
     for entry in inventory.layout.drives:
         status = inventory.statuses.get(entry.drive)
-        if (
-            status
-            and status.index
-            and entry.index_disk
-            and is_in_place(status, targets.get(entry.drive, status.index))
-        ):
+        if status is None or status.index is None or not entry.index_disk:
+            continue
+        if is_in_place(status, targets.get(entry.drive, status.index)):
             labels.setdefault(status.index.disk, entry.index_disk)
     for target in filter(None, targets.values()):
         labels.setdefault(target.disk, 1 + crc32c.crc32c(f"{me} {target.directory}".encode()))
-    return {drive: labels[one.disk] if one else 0 for drive, one in targets.items()}
+    return {drive: labels[target.disk] if target else 0 for drive, target in targets.items()}
 
 
 def expect_index_disks(inventory: Inventory, targets: Targets) -> Mapping[DriveId, int]:
     """Returns the result of `find_index_disks` after these moves. The layout speaks for the drives that are down."""
     statuses = [
-        replace(one, index=targets.get(drive, one.index))
-        for drive, one in inventory.statuses.items()
+        replace(status, index=targets.get(drive, status.index))
+        for drive, status in inventory.statuses.items()
     ]
     disks = find_index_disks(statuses)
     labels = inventory.layout.index_disks
@@ -112,6 +109,5 @@ def judge_targets(
         raise ConfigError(
             f"drives whose indexes share a disk may hold only a part of each object. {lack.describe()}"
         )
-    return depends_on_one(
-        expect_layout(layout, after), expect_index_disks(inventory, targets)
-    ), moved
+    expected = expect_layout(layout, after)
+    return depends_on_one(expected, expect_index_disks(inventory, targets)), moved

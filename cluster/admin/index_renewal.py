@@ -1,4 +1,4 @@
-"""Rebuilds the index of a drive from the other drives of its set when it is corrupt or has been rolled back.
+"""Rebuilds the index of a drive from the other drives when it is corrupt or has been rolled back.
 
 A corrupt page or a lost commit may have held Paxos promises that no other drive knows. The drive's directory therefore
 becomes a new drive, which has promised nothing and takes over the position, as with `storectl drive replace`. The shard
@@ -56,7 +56,7 @@ class IndexRenewal:
         if drive in self._node.layout.given_up:
             return  # a forced recovery has given it up, and `storectl salvage` may still need its index
         positions = find_positions(self._node.layout, drive)
-        members = [self._node.registers.members_of(one.partition) for one in positions]
+        members = [self._node.registers.members_of(target.partition) for target in positions]
         damaged = {
             status.drive for status in await self._node.core.drive_statuses() if status.lost_ranges
         }
@@ -69,5 +69,7 @@ class IndexRenewal:
 
 
 def _lacks_quorum(members: Members, damaged: Container[DriveId]) -> bool:
-    bitmap = sum(1 << at for at, drive in enumerate(members.drives) if drive.drive_id in damaged)
+    bitmap = sum(
+        1 << number for number, drive in enumerate(members.drives) if drive.drive_id in damaged
+    )
     return members.electorate.read.is_lost(members.unable() | bitmap)

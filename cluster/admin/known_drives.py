@@ -15,11 +15,11 @@ from cluster.drives.drive import DriveState, DriveStatus, IndexStatus
 from cluster.drives.statuses import ask_statuses
 from cluster.layout.document import Layout
 from cluster.layout.names import node_names, with_node_names
-from cluster.layout.partitions import DriveRef
+from cluster.layout.partitions import DriveRef, Position
 from cluster.node.running import Node
 from cluster.state.directory import find_volume
 from cluster.state.locations import is_url, parse_location
-from cluster.topology.changes.positions import PositionRef
+from cluster.topology.changes.positions import PositionRef, find_positions, position_at
 
 # A drive without a position is unused ("free"), is about to get a position, or is handing its position over.
 Role: TypeAlias = Literal["placed", "free", "coming", "leaving"]
@@ -61,7 +61,10 @@ async def known_drives(node: Node) -> list[KnownDrive]:
         dropped = core.layout_drives.find_dropped()
         refs = {DriveRef(drive, peer) for peer in free.keys() - {core.me} for drive in free[peer]}
         current = node.layout.entries.keys() - core.layout_drives.find_departed()
-        kept = (*layout.all_drives(), *(one.ref for one in layout.drives if one.drive in current))
+        kept = (
+            *layout.all_drives(),
+            *(entry.ref for entry in layout.drives if entry.drive in current),
+        )
         return refs | {ref for ref in kept if ref.drive not in dropped}
 
     others = list(find_others() - listed)
@@ -73,10 +76,12 @@ async def known_drives(node: Node) -> list[KnownDrive]:
     return _assign_roles(layout, {ref: statuses[ref] for ref in statuses if ref in listed})
 
 
-def _by_ref(node: Node, layout: Layout, some: Sequence[DriveStatus]) -> dict[DriveRef, DriveStatus]:
+def _by_ref(
+    node: Node, layout: Layout, statuses: Sequence[DriveStatus]
+) -> dict[DriveRef, DriveStatus]:
     named = layout.named_drives
     me = node.core.me
-    return {named.get(one.drive) or DriveRef(one.drive, me): one for one in some}
+    return {named.get(status.drive) or DriveRef(status.drive, me): status for status in statuses}
 
 
 def _assign_roles(layout: Layout, statuses: dict[DriveRef, DriveStatus]) -> list[KnownDrive]:
@@ -109,58 +114,82 @@ def describe_drives(node: Node, layout: Layout, statuses: Sequence[DriveStatus])
 def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
     """Describes a drive for operators."""
     status = drive.status
-    usage = drive.status.usage
-    scrub = drive.status.scrub
-    at = drive.position
-    held = [one.positions[number] for one, number in layout.positions_of(drive.ref.drive)]
-    held = [one for one in held if one.drive == drive.ref.drive]
-    listed = layout.entries.get(drive.ref.drive)
-    state: str = status.state.value
-    if drive.role in {"coming", "leaving"}:
-        state = drive.role
-    elif any(one.recovery == "lost" for one in held):
-        state = "lost"
-    elif not held and status.state is DriveState.REBUILDING:
-        state = "free"
+    usage = status.usage
+    total_bytes, free_bytes = _find_size(status)
+    held = [position_at(layout, target) for target in find_positions(layout, drive.ref.drive)]
+    state = _describe_state(drive, held)
     return DriveInfo(
         drive=drive.ref.drive.hex(),
         node=drive.ref.node,
         node_name=drive.node_name,
         machine=layout.machines[drive.ref.node],
         path=status.path,
-        set=at.set_id if at is not None else None,
-        position=at.position if at is not None and len(held) < 2 else None,
+        set=None if drive.position is None else 0,
+        position=drive.position.position if drive.position and len(held) < 2 else None,
         has_fixed_position=False,
         state=state,
         reason=with_node_names(layout, status.reason) if state != "free" else "",
-        votes=bool(held) and all(one.voting for one in held),
-        is_complete=bool(held) and all(one.data_complete for one in held),
-        is_retiring=listed.state == "retiring"
-        if listed is not None
-        else any(one.learner for one in held),
-        total_bytes=usage.total if usage is not None and usage.total else None,
+        votes=bool(held) and all(position.voting for position in held),
+        is_complete=bool(held) and all(position.data_complete for position in held),
+        is_retiring=_is_being_emptied(layout, drive.ref.drive, held),
+        total_bytes=total_bytes,
         used_bytes=usage.total - usage.free if usage is not None else None,
-        free_bytes=usage.free if usage is not None and usage.total else None,
+        free_bytes=free_bytes,
         reclaimable_bytes=usage.reclaimable if usage is not None else None,
         garbage_bytes=status.backlog.garbage_bytes,
-        removal_warning=status.state_directory
-        and warn_of_removal(status.state_directory, drive.node_name, status.path),
+        removal_warning=_describe_removal(drive),
         device=status.errors.device if status.errors else "",
         disk_errors=_describe_errors(status.errors) if status.errors else None,
         lost_ranges=len(status.lost_ranges),
         index=_describe_index(status.index) if status.index else None,
         missing_shards=status.missing_shards,
-        scrub=ScrubProgress()
-        if scrub is None
-        else ScrubProgress(
-            checked_ms=scrub.checked_ms,
-            begun_ms=scrub.begun_ms or None,
-            progress=scrub.share,
-            end_ms=scrub.end_ms,
-            corruptions=scrub.corruptions,
-            needed_seconds=scrub.needed_seconds or None,
-            is_window_too_short=scrub.is_window_too_short,
-        ),
+        scrub=_describe_scrub(status),
+    )
+
+
+def _find_size(status: DriveStatus) -> tuple[int, int] | tuple[None, None]:
+    """Returns the total and the free bytes of a drive's file system, unless it reports no size."""
+    if status.usage is None or not status.usage.total:
+        return None, None
+    return status.usage.total, status.usage.free
+
+
+def _describe_state(drive: KnownDrive, held: Sequence[Position]) -> str:
+    """Returns the drive's own state, unless its role in the layout tells an operator more."""
+    if drive.role in {"coming", "leaving"}:
+        return drive.role
+    if any(position.recovery == "lost" for position in held):
+        return "lost"
+    if not held and drive.status.state is DriveState.REBUILDING:
+        return "free"
+    return drive.status.state.value
+
+
+def _is_being_emptied(layout: Layout, drive: DriveId, held: Sequence[Position]) -> bool:
+    if drive in layout.entries:
+        return layout.entries[drive].state == "retiring"
+    return any(position.learner for position in held)
+
+
+def _describe_removal(drive: KnownDrive) -> str:
+    state_directory = drive.status.state_directory
+    if not state_directory:
+        return ""
+    return warn_of_removal(state_directory, drive.node_name, drive.status.path)
+
+
+def _describe_scrub(status: DriveStatus) -> ScrubProgress:
+    scrub = status.scrub
+    if scrub is None:
+        return ScrubProgress()
+    return ScrubProgress(
+        checked_ms=scrub.checked_ms,
+        begun_ms=scrub.begun_ms or None,
+        progress=scrub.share,
+        end_ms=scrub.end_ms,
+        corruptions=scrub.corruptions,
+        needed_seconds=scrub.needed_seconds or None,
+        is_window_too_short=scrub.is_window_too_short,
     )
 
 
@@ -194,26 +223,30 @@ def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> Kno
     if name.startswith("/") or is_url(name):
         path = name = str(parse_location(name))
         matches = [drive for drive in drives if drive.is_at(path)]
-        matches = [one for one in matches if one.ref.node == me] or matches
-        # An empty disk that is mounted instead of a failed one has the same path.
-        matches = [one for one in matches if one.position is not None] or matches
+        matches = [drive for drive in matches if drive.ref.node == me] or matches
+        # An empty disk that is mounted instead of a failed drive has the same path.
+        matches = [drive for drive in matches if drive.position is not None] or matches
     else:
         name = name.lower()
         matches = [
-            one
-            for one in drives
-            if len(name) >= _SHORTEST_ID and one.ref.drive.hex().startswith(name)
+            drive
+            for drive in drives
+            if len(name) >= _SHORTEST_ID and drive.ref.drive.hex().startswith(name)
         ]
     if not matches:
         hint = "`storectl drive list` shows the drives"
         silent = {
-            one.node_name for one in drives if "/" not in one.status.path and one.ref.node != me
+            drive.node_name
+            for drive in drives
+            if "/" not in drive.status.path and drive.ref.node != me
         }
         if silent:
             hint += "; the paths and unused drives of nodes that do not answer are unknown: "
             hint += ", ".join(sorted(silent))
         raise NotFoundError("drive", f"{name} ({hint})")
     if len(matches) > 1:
-        listed = ", ".join(f"{one.ref.drive.hex()[:8]} of node {one.node_name}" for one in matches)
+        listed = ", ".join(
+            f"{drive.ref.drive.hex()[:8]} of node {drive.node_name}" for drive in matches
+        )
         raise ConfigError(f"{name} matches several drives ({listed}): name one by its id")
     return matches[0]

@@ -71,7 +71,10 @@ def _imagine(
     """Returns the layout with these drives added and retired. An unknown name stands for a node on a new machine."""
     nodes = list(layout.nodes)
     ids = {name: node for node, name in node_names(layout.nodes).items()}
-    drives = [replace(e, state="retiring") if e.drive in remove else e for e in layout.drives]
+    drives = [
+        replace(entry, state="retiring") if entry.drive in remove else entry
+        for entry in layout.drives
+    ]
     for number, drive in enumerate(add):
         if drive.capacity <= 0:
             raise ConfigError(f"the size of a drive of node {drive.node} must be positive")

@@ -1,6 +1,6 @@
 """Tells the operator which ranges of keys the drives have lost with pages of their indexes, and gives them up."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 import trio
@@ -26,7 +26,9 @@ _SALVAGE = "copy the data into a new store, with a client or with `storectl salv
 
 def warn_of_lost_ranges(layout: Layout, drives: Sequence[DriveStatus]) -> Iterator[str]:
     """Yields a warning for each drive that has lost ranges. Pure."""
-    for drive in (one for one in drives if one.lost_ranges):
+    for drive in drives:
+        if not drive.lost_ranges:
+            continue
         effect = (
             "It gets that back as soon as enough other drives can supply it"
             if layout.n > 1
@@ -41,12 +43,12 @@ def warn_of_lost_ranges(layout: Layout, drives: Sequence[DriveStatus]) -> Iterat
 async def list_lost_keys(core: Core) -> list[LostKeys]:
     """Returns the lost ranges of all drives, bucket by bucket."""
     drives = await core.drive_statuses()
-    ranges = [(one.drive.hex(), *span) for one in drives for span in one.lost_ranges]
+    ranges = [(status.drive.hex(), *span) for status in drives for span in status.lost_ranges]
     firsts: dict[str, RowKey] = {}
     with trio.move_on_after(_NAMING_SECONDS), suppress(ClusterError):
         buckets = await core.store.list_buckets()
-        firsts = {one.name: object_row(one.bucket_id, b"") for one in buckets}
-    return [keys for one in ranges for keys in _describe_range(firsts, *one)]
+        firsts = {bucket.name: object_row(bucket.bucket_id, b"") for bucket in buckets}
+    return [keys for lost in ranges for keys in _describe_range(firsts, *lost)]
 
 
 def _describe_range(
@@ -57,14 +59,14 @@ def _describe_range(
     def name_key(first: RowKey, row: RowKey) -> str:
         return object_key(row).decode(errors="replace") if row.startswith(first) else ""
 
-    found = [
+    lost_keys = [
         LostKeys(drive, "objects", name, name_key(first, start), name_key(first, stop))
         for name, first in firsts.items()
         if start < end_of(first) and first < stop
     ]
     if not any(first <= start and stop <= end_of(first) for first in firsts.values()):
-        found.append(LostKeys(drive, "system" if start < AFTER_SYSTEM else "other"))
-    return found
+        lost_keys.append(LostKeys(drive, "system" if start < AFTER_SYSTEM else "other"))
+    return lost_keys
 
 
 async def give_up_ranges(core: Core, drive: LostRows, *, force: bool) -> None:
@@ -77,7 +79,7 @@ async def give_up_ranges(core: Core, drive: LostRows, *, force: bool) -> None:
     """
     if not drive.losses().ranges:
         raise ConfigError("the drive has no lost keys")
-    while lost := next((one for one in drive.losses().ranges if one.start < AFTER_SYSTEM), None):
+    while lost := _find_range(drive, lambda lost: lost.start < AFTER_SYSTEM):
         if len(core.registers.members_of(SYSTEM).readers) == 1:
             raise ConfigError(
                 f"lost records of buckets, users or keys cannot be given up: {_SALVAGE}"
@@ -85,19 +87,23 @@ async def give_up_ranges(core: Core, drive: LostRows, *, force: bool) -> None:
         await _end_page(core, drive, lost, force=force)
     buckets = await core.store.list_buckets()
     spaces = {space for bucket in buckets for space in find_spaces(bucket).values()}
-    referrers = [SpacePart.REFERRERS.bucket(one) for one in spaces]
+    referrers = [SpacePart.REFERRERS.bucket(space) for space in spaces]
     numbers = {
         lost.number
         for lost in drive.losses().ranges
         if lost.start >= AFTER_SYSTEM
-        and not any(lost.start < end_of(one) and one < lost.stop for one in referrers)
+        and not any(lost.start < end_of(first) and first < lost.stop for first in referrers)
     }
-    while lost := next((one for one in drive.losses().ranges if one.number in numbers), None):
+    while lost := _find_range(drive, lambda lost: lost.number in numbers):
         await _end_page(core, drive, lost, force=force)
     if drive.losses().ranges:
         raise ConfigError(
             f"a range remains, without which deduplicated data that is in use could be deleted: {_SALVAGE}"
         )
+
+
+def _find_range(drive: LostRows, is_wanted: Callable[[LostRange], bool]) -> LostRange | None:
+    return next(filter(is_wanted, drive.losses().ranges), None)
 
 
 async def _end_page(core: Core, drive: LostRows, lost: LostRange, *, force: bool) -> None:

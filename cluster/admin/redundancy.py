@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Sequence
-from itertools import chain
 
 import msgspec
 from msgspec.structs import replace
@@ -11,7 +10,6 @@ from cluster.drives.drive import DriveStatus
 from cluster.drives.shared_space import find_index_disks, find_shared_disks
 from cluster.layout.document import Layout
 from cluster.layout.names import Machines, node_names
-from cluster.layout.partitions import Partition
 from cluster.topology.index_disks import depends_on_one
 from cluster.topology.planner.domains import Domains
 from cluster.topology.planning import disks_of
@@ -35,7 +33,11 @@ class LowRedundancy(msgspec.Struct, frozen=True):
 
 def has_parity(layout: Layout) -> bool:
     """Returns whether all codes that stored objects may have include parity shards."""
-    return all(code.m > 0 for one in layout.representatives for code in layout.stored_codes(one))
+    return all(
+        code.m > 0
+        for partition in layout.representatives
+        for code in layout.stored_codes(partition)
+    )
 
 
 def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
@@ -47,7 +49,9 @@ def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
         change = layout.code_change
         return _NO_PARITY_YET if change is not None and change.target.m else _NO_PARITY
     hosts = {ref.drive: ref.node for ref in layout.all_drives()}
-    shared = find_shared_disks(replace(one, index=None) for one in drives if one.drive in hosts)
+    shared = find_shared_disks(
+        replace(status, index=None) for status in drives if status.drive in hosts
+    )
     if not shared:
         return ""
     tolerance = tolerates(layout, disks=shared)
@@ -60,7 +64,7 @@ def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
     if count == len(hosts):
         cause = f"all {count} drives are directories on one disk"
     else:
-        example = next(one for one in drives if shared.get(one.drive) == fullest)
+        example = next(status for status in drives if shared.get(status.drive) == fullest)
         name = node_names(layout.nodes)[hosts[example.drive]]
         place = "one disk" if len(sharers) == 1 else f"only {len(sharers)} disks"
         cause = f"{len(shared)} drives are directories on {place} (such as {example.path} on node {name})"
@@ -81,7 +85,9 @@ def warn_of_index_disks(layout: Layout, drives: Sequence[DriveStatus]) -> str:
         return ""
     ((fullest, count),) = Counter(disks.values()).most_common(1)
     directory = next(
-        one.index.directory for one in drives if one.index and disks[one.drive] == fullest
+        status.index.directory
+        for status in drives
+        if status.index and disks[status.drive] == fullest
     )
     return (
         f"the store does not survive the loss of one disk with indexes: that of {directory} is needed by "
@@ -91,27 +97,31 @@ def warn_of_index_disks(layout: Layout, drives: Sequence[DriveStatus]) -> str:
 
 def warn_of_placement(layout: Layout) -> str:
     """Names a machine or a zone that has more shards of some objects than it need have, and than they can lose."""
-    if not layout.has_moves or layout.code_change is not None or not (disks := disks_of(layout)):
+    if not layout.has_moves or layout.code_change is not None:
         return ""
-    domains = Domains(disks)
-    for set_id in layout.by_set:
-        code = layout.code_of(set_id)
-        rule = domains.rule(code.k, code.m)
-        for names, limit in (layout.machines, rule.per_machine), (layout.zones, rule.per_zone):
-            if names is not None and limit <= code.m:
-                count, name = _find_fullest_domain(layout, set_id, names)
-                if count > code.m:
-                    return (
-                        f"{name} holds {count} of the {code.n} shards of some objects, which are unreadable without "
-                        "it. The planned moves correct that, so keep it running until they have ended"
-                    )
+    disks = disks_of(layout)
+    if not disks:
+        return ""
+    rule = Domains(disks).rule(layout.k, layout.m)
+    for names, limit in (layout.machines, rule.per_machine), (layout.zones, rule.per_zone):
+        if names is None or limit > layout.m:
+            continue
+        count, name = _find_fullest_domain(layout, names)
+        if count > layout.m:
+            return (
+                f"{name} holds {count} of the {layout.n} shards of some objects, which are unreadable without "
+                "it. The planned moves correct that, so keep it running until they have ended"
+            )
     return ""
 
 
-def _find_fullest_domain(layout: Layout, set_id: int, names: Machines) -> tuple[int, str]:
-    def count_shards(partition: Partition) -> Counter[str]:
-        domains = ({names[ref.node] for ref in find_holders(p)} for p in partition.positions)
-        return Counter(chain.from_iterable(domains))
-
-    counts = (count_shards(one) for one in layout.representatives if one.set_id == set_id)
-    return max(((n, name) for shards in counts for name, n in shards.items()), default=(0, ""))
+def _find_fullest_domain(layout: Layout, names: Machines) -> tuple[int, str]:
+    """Returns the most shards of one partition that any machine or zone has, and the name of that domain."""
+    fullest = (0, "")
+    for partition in layout.representatives:
+        shards = Counter[str]()
+        for position in partition.positions:
+            shards.update({names[ref.node] for ref in find_holders(position)})
+        for name, count in shards.items():
+            fullest = max(fullest, (count, name))
+    return fullest

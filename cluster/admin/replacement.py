@@ -37,19 +37,23 @@ from cluster.topology.index_disks import becomes_dependent
 from cluster.topology.tolerance import tolerates
 
 _ANY_DRIVE = DriveId(b"\xff" * 16)  # stands for a drive that has yet to be formatted
+_LAST_INDEX = (
+    "the index of {name} would be removed, and too few other drives are in service to rebuild it. Bring others back "
+    "first (`storectl drive readmit --all`; if they were rolled back, `storectl cluster recover`). If they are "
+    "permanently lost, copy the objects out with `storectl salvage`, and then use --accept-data-loss"
+)
 
 
 class Replacement(msgspec.Struct, frozen=True, kw_only=True):
     """A replacement that is possible now. Either `directory` or `unused` becomes the new drive."""
 
     old: KnownDrive
-    position: (
-        PositionRef | None
-    )  # one of its positions; None if the other drives have taken them all
+    # One of its positions, or None if the other drives have taken them all.
+    position: PositionRef | None
     directory: Path | None  # on this node
     unused: KnownDrive | None
     change: Callable[[Layout, DriveRef], Layout]
-    tolerates: int  # further losses of drives until the rebuild ends; -1: the set accepts no writes
+    tolerates: int  # further losses of drives until the rebuild ends; -1: some writes fail
     tolerates_then: int
     renews_index: bool  # the directory is that of the faulty drive, and keeps its shard files
     keeps_old: bool  # the old drive stays in its node until the rebuild ends, in case it returns
@@ -74,17 +78,8 @@ async def plan_replacement(
     failed = find_known_drive(drives, old, node.core.me)
     if lost := node.core.describe_lost_quorum(SYSTEM):
         raise UnavailableError(f"{lost}, so no drive can be replaced. {LAST_RESORT}")
-    at = failed.position
-    if not is_replaceable(node.layout, failed):
-        raise ConfigError(f"{failed.name} holds no objects, so there is nothing to replace")
-    if failed.status.state in ANSWERING and not force:
-        raise ConfigError(
-            f"{failed.name} is still working (it is {failed.status.state.value}). Use `storectl drive retire` to empty "
-            "it without losing redundancy, or --force to replace it as if it had failed"
-        )
-    if failed.status.state is DriveState.MOVING and not force:
-        raise ConfigError(f"{failed.name} returns by itself when its index has been moved")
-    candidates = [one for one in drives if one.ref.drive.hex() not in reserved]
+    _check_old(node.layout, failed, force=force)
+    candidates = [drive for drive in drives if drive.ref.drive.hex() not in reserved]
     directory, unused = await _choose_new(node, candidates, failed, new)
     change = partial(
         _assign_position,
@@ -100,41 +95,53 @@ async def plan_replacement(
         )
     renews_index = False
     if directory is not None:
-        renews_index = await node.node_drives.check_directory(directory, failed.ref.drive)
-        await _check_size(node, directory, failed)
-        if not force and not renews_index:
-            await node.node_drives.check_index_disks(directory)
-            if checks_mount:
-                await node.node_drives.check_mount(directory)
-    down = {one.ref.drive for one in drives if one.status.state not in ANSWERING}
-    sets = {one.set_id for one in find_positions(node.layout, failed.ref.drive)} or changed.by_set
-    meanwhile = min(tolerates(changed, down | {ref.drive}, set_id=one).drives for one in sets)
-    is_given_up = failed.ref.drive in node.layout.given_up
-    if renews_index and meanwhile < 0 and not (accept_data_loss or is_given_up):
-        raise ConfigError(
-            f"the index of {failed.name} would be removed, and too few other drives are in service to "
-            "rebuild it. Bring others back first (`storectl drive readmit --all`; if they were rolled back, "
-            "`storectl cluster recover`). If they are permanently lost, copy the objects out with `storectl salvage`, "
-            "and then use --accept-data-loss"
+        renews_index = await _check_directory(
+            node, directory, failed, force=force, checks_mount=checks_mount
         )
-    keeps_old = (
-        meanwhile >= 0
-        and not (renews_index or accept_data_loss or is_given_up)
-        and _can_wait_for_return(node.layout, failed.ref.drive)
-    )
+    down = {drive.ref.drive for drive in drives if drive.status.state not in ANSWERING}
+    meanwhile = tolerates(changed, down | {ref.drive}, objects_only=True).drives
+    afterwards = tolerates(node.layout, down - {failed.ref.drive}, objects_only=True).drives
+    is_loss_accepted = accept_data_loss or failed.ref.drive in node.layout.given_up
+    if renews_index and meanwhile < 0 and not is_loss_accepted:
+        raise ConfigError(_LAST_INDEX.format(name=failed.name))
+    may_return = meanwhile >= 0 and not (renews_index or is_loss_accepted)
     return Replacement(
         old=failed,
-        position=at,
+        position=failed.position,
         directory=directory,
         unused=unused,
         change=change,
         renews_index=renews_index,
-        keeps_old=keeps_old,
+        keeps_old=may_return and _can_wait_for_return(node.layout, failed.ref.drive),
         tolerates=meanwhile,
-        tolerates_then=min(
-            tolerates(node.layout, down - {failed.ref.drive}, set_id=one).drives for one in sets
-        ),
+        tolerates_then=afterwards,
     )
+
+
+def _check_old(layout: Layout, old: KnownDrive, *, force: bool) -> None:
+    """Raises ConfigError for a drive that holds nothing or, without `force`, has not failed."""
+    if not is_replaceable(layout, old):
+        raise ConfigError(f"{old.name} holds no objects, so there is nothing to replace")
+    if old.status.state in ANSWERING and not force:
+        raise ConfigError(
+            f"{old.name} is still working (it is {old.status.state.value}). Use `storectl drive retire` to empty "
+            "it without losing redundancy, or --force to replace it as if it had failed"
+        )
+    if old.status.state is DriveState.MOVING and not force:
+        raise ConfigError(f"{old.name} returns by itself when its index has been moved")
+
+
+async def _check_directory(
+    node: Node, directory: Path, failed: KnownDrive, *, force: bool, checks_mount: bool
+) -> bool:
+    """Raises ConfigError unless a directory can become the new drive. Returns whether it is that of the failed one."""
+    renews_index = await node.node_drives.check_directory(directory, failed.ref.drive)
+    await _check_size(node, directory, failed)
+    if not force and not renews_index:
+        await node.node_drives.check_index_disks(directory)
+        if checks_mount:
+            await node.node_drives.check_mount(directory)
+    return renews_index
 
 
 def is_replaceable(layout: Layout, drive: KnownDrive) -> bool:
@@ -179,22 +186,21 @@ async def _choose_new(
 ) -> tuple[Path | None, KnownDrive | None]:
     """Chooses a directory of this node, or an unused drive. Raises ConfigError, NotFoundError."""
     me = node.core.me
-    candidates = [one for one in drives if one.role == "free" and one.ref != failed.ref]
+    candidates = [drive for drive in drives if drive.role == "free" and drive.ref != failed.ref]
     if new and not new.startswith("/"):
         unused = find_known_drive(candidates, new, me)
         await _check_unused(node, unused)
         return None, unused
-    why = f"its node {failed.node_name} " + (
-        "has no path for it" if failed.ref.node == me else "is down"
-    )
+    problem = "has no path for it" if failed.ref.node == me else "is down"
+    why = f"its node {failed.node_name} {problem}"
     configured = {find_volume(path): path for path in only_directories(node.plan.directories)}
     named = Path(new or failed.status.path)
     directory = configured.get(named, named)
     if new or (failed.ref.node == me and directory in node.slots.plan.directories):
-        for one in candidates:
-            if one.ref.node == me and one.status.path == str(directory):
-                await _check_unused(node, one)
-                return None, one
+        for drive in candidates:
+            if drive.ref.node == me and drive.status.path == str(directory):
+                await _check_unused(node, drive)
+                return None, drive
         try:
             await node.node_drives.check_directory(directory, failed.ref.drive)
             return directory, None

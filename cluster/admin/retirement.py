@@ -56,25 +56,27 @@ def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
     """Returns the progress of a node's retirement, whether or not that has begun."""
     layout = node.layout
     down = node.core.layout_drives.find_down()
-    positions = [position for one in layout.partitions for position in one.positions]
-    failed = {one.drive for one in positions if one.node == target} & down
-    degraded = {
-        one.set_id
-        for one in layout.partitions
-        if any(position.drive in failed for position in one.positions) and not one.is_recovering
-    }
+    held = [
+        (partition, position)
+        for partition in layout.partitions
+        for position in partition.positions
+        if position.node == target
+    ]
+    failed = {position.drive for _, position in held} & down
+    degraded = []
+    if any(
+        position.drive in failed and not partition.is_recovering for partition, position in held
+    ):
+        now = tolerates(layout, down, objects_only=True)
+        then = tolerates(layout, down - failed, objects_only=True)
+        degraded.append(DegradedSet(set_id=0, tolerates=now.drives, tolerates_then=then.drives))
     return NodeRetirement(
         node=target,
         name=name_of(layout, target),
-        positions=sum(one.node == target for one in positions),
-        is_draining=any(one.node == target and one.state == "draining" for one in layout.nodes),
+        positions=len(held),
+        is_draining=any(
+            entry.node == target and entry.state == "draining" for entry in layout.nodes
+        ),
         is_empty=not is_in_use(layout, target),
-        degraded_sets=[
-            DegradedSet(
-                set_id=set_id,
-                tolerates=tolerates(layout, down, set_id=set_id).drives,
-                tolerates_then=tolerates(layout, down - failed, set_id=set_id).drives,
-            )
-            for set_id in sorted(degraded)
-        ],
+        degraded_sets=degraded,
     )

@@ -39,8 +39,8 @@ async def revoke(node: Node, name: str, *, force: bool, is_plan: bool) -> NodeRe
             core.registers, lambda layout: change(layout, down=core.layout_drives.find_down())
         )
     return NodeRevocation(
-        names=[name_of(core.layout, one) for one in targets],
-        holds_data=any(is_in_use(core.layout, one) for one in targets),
+        names=[name_of(core.layout, target) for target in targets],
+        holds_data=any(is_in_use(core.layout, target) for target in targets),
         has_cluster_secret=bool(secret),
         warnings=tuple(_warn_of_older_nodes(core.layout, targets)),
     )
@@ -52,8 +52,8 @@ async def _describe_risk(core: Core, targets: Sequence[NodeId]) -> str:
         return obstacle.reason
     # The stop gate ignores what is unreadable already, but a drive that is down could still make it readable.
     if drives_on(core.layout, targets) & core.layout_drives.find_down():
-        found, is_complete = await find_unreadable(core, _SEARCH_SECONDS, with_shards=True)
-        if found:
+        unreadable, is_complete = await find_unreadable(core, _SEARCH_SECONDS, with_shards=True)
+        if unreadable:
             return "objects are unreadable, and that node may have what they lack (see `storectl heal status`)"
         if not is_complete:
             return "the repair queues cannot be checked in time"

@@ -250,9 +250,11 @@ class AdminService:
                 status = 200
                 body = msgspec.json.encode(await self.execute(request, caller))
             else:
-                status, body = 400, f"{kind.action()} cannot be forwarded".encode()
+                status = 400
+                body = f"{kind.action()} cannot be forwarded".encode()
         except AdminError as error:
-            status, body = error.status, str(error).encode(errors="replace")
+            status = error.status
+            body = str(error).encode(errors="replace")
         return rpc.Forwarded(status, body, core.layout.epoch)
 
 
@@ -280,7 +282,8 @@ def supervise_operation(
     request: AdminRequest[Any], caller: AdminCaller, emit: Emit
 ) -> Iterator[None]:
     """Translates any error of the block to AdminError, and emits AdminCall."""
-    status, began = 503, trio.current_time()  # 503 if the block is cancelled
+    status = 503  # it stays so if the block is cancelled
+    began = trio.current_time()
     try:
         yield
         status = 200

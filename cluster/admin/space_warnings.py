@@ -4,7 +4,6 @@ from collections.abc import Iterator, Sequence
 
 from cluster.drives.drive import FULL, DriveStatus
 from cluster.layout.document import Layout
-from cluster.layout.partitions import Partition
 
 _EQUAL_ENOUGH = 0.9  # disks of one nominal size differ by less than this ratio
 _NOTABLE_RATIO = 0.02  # of a drive; an index keeps a fifth of that as free pages on purpose
@@ -12,11 +11,8 @@ _NOTABLE_RATIO = 0.02  # of a drive; an index keeps a fifth of that as free page
 
 def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterator[str]:
     """Yields the warnings for `storectl cluster status`. Pure."""
-    by_id = {drive.drive: drive for drive in drives}
-    for partition in list_narrow_sets(layout):
-        members = [by_id[p.drive] for p in partition.positions if p.drive in by_id]
-        if unequal := describe_unequal(members):
-            yield unequal
+    if unequal := describe_unequal(layout, drives):
+        yield unequal
     for drive in drives:
         if drive.state in FULL and drive.missing_shards and layout.positions_of(drive.drive):
             yield (
@@ -33,22 +29,25 @@ def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterat
             )
 
 
-def list_narrow_sets(layout: Layout) -> list[Partition]:
-    """Returns a partition of each set that has only k + m drives. Any other set fills its drives in proportion."""
-    return [
-        some[0]
-        for some in layout.by_set.values()
-        if len({p.drive for one in some for p in one.positions}) == len(some[0].positions)
-    ]
+def describe_unequal(layout: Layout, drives: Sequence[DriveStatus]) -> str:
+    """Describes how the drives of a store's only erasure set differ in size. Empty if they are about equal. Pure.
 
-
-def describe_unequal(drives: Sequence[DriveStatus]) -> str:
-    """Describes how the drives of one set differ in their reported sizes. Empty if they are about equal. Pure."""
-    sizes = sorted((one.usage.total, one.path) for one in drives if one.usage and one.usage.total)
-    if not sizes or sizes[0][0] >= sizes[-1][0] * _EQUAL_ENOUGH:
+    A store with more than k + m drives gets no warning, because it fills them in proportion to their sizes.
+    """
+    members = {ref.drive for ref in layout.holders}
+    if len(members) != len(layout.partitions[0].positions):
         return ""
-    (least, small) = sizes[0]
-    (most, large) = sizes[-1]
+    sizes = sorted(
+        (drive.usage.total, drive.path)
+        for drive in drives
+        if drive.drive in members and drive.usage and drive.usage.total
+    )
+    if not sizes:
+        return ""
+    least, small = sizes[0]
+    most, large = sizes[-1]
+    if least >= most * _EQUAL_ENOUGH:
+        return ""
     return (
         f"the drives are of unequal size: {small} has {least / most:.0%} of the size of {large}. When it is "
         "full, new objects take more space on the other drives. `storectl layout plan` shows which further drive "

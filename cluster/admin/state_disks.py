@@ -55,9 +55,9 @@ def find_shared_state_disks(
     for host, drive in drives:
         by_node[host].append(drive)
     for host, own in by_node.items():
-        sharers = [one for one in own if one.state_directory]
-        disks = {one.usage.disk for one in sharers if one.usage}
-        others = sum(one.usage.disk not in disks for one in own if one.usage)
+        sharers = [status for status in own if status.state_directory]
+        disks = {status.usage.disk for status in sharers if status.usage}
+        others = sum(status.usage.disk not in disks for status in own if status.usage)
         if sharers and others:
             yield SharedStateDisk(
                 name_of(layout, host),
@@ -85,10 +85,9 @@ def list_state_warnings(node: Node, drives: Sequence[DriveStatus]) -> Iterator[s
     me = node.core.me
     disk = node.state_disk
     hosts = {ref.drive: ref.node for ref in layout.named_drives.values()}
-    for shared in find_shared_state_disks(
-        node, ((hosts.get(one.drive, me), one) for one in drives)
-    ):
-        yield warn_of_state_disk(shared, Code(layout.k, layout.m))
+    hosted = ((hosts.get(status.drive, me), status) for status in drives)
+    for shared in find_shared_state_disks(node, hosted):
+        yield warn_of_state_disk(shared, layout.code)
     if (
         disk.sharers
         and not disk.is_system_disk
@@ -108,10 +107,11 @@ def list_state_warnings(node: Node, drives: Sequence[DriveStatus]) -> Iterator[s
 def warn_of_state_fault(node: Node) -> str:
     """Returns the warning for a state directory that cannot be written or repaired, or an empty string."""
     fault = node.state_disk.describe_fault()
+    if not fault:
+        return ""
     move = advise_move(node.state_disk.state.path)
     return (
-        fault
-        and f"{fault}. Free some space on its disk or, if that is failing, move to another one. {move}"
+        f"{fault}. Free some space on its disk or, if that is failing, move to another one. {move}"
     )
 
 
@@ -125,7 +125,9 @@ async def check_new_drive(node: Node, directory: Path, *, force: bool) -> str:
     name = name_of(node.layout, node.core.me)
     is_here = await disk.holds(directory)
     roots = node.slots.find_open_roots()
-    sharers = [root for root in roots if root in disk.sharers] + [directory] * is_here
+    sharers = [root for root in roots if root in disk.sharers]
+    if is_here:
+        sharers.append(directory)
     if not 0 < len(sharers) <= len(roots):
         return ""
     fact = describe_sharing(disk.state.path, name, sharers[0])
@@ -172,7 +174,7 @@ def check_disk_is_freed(drive: DriveStatus, node_name: str, staying: Sequence[Dr
     Such a drive is usually retired so that the disk can go. `staying` are the other drives that are not being retired.
     """
     state = drive.state_directory
-    disks = {one.usage.disk for one in staying if one.usage}
+    disks = {status.usage.disk for status in staying if status.usage}
     if state and drive.state in ANSWERING and drive.usage and drive.usage.disk not in disks:
         raise ConfigError(
             f"{describe_sharing(state, node_name, drive.path)}, so the node would still need that disk for its keys. "

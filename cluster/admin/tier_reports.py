@@ -33,8 +33,10 @@ async def read_tier_health(core: Core) -> Mapping[str, TierHealth] | None:
 
 async def describe_tier_scrubs(core: Core) -> list[TierScrub] | None:
     """Returns the scrubs of all tiers. See read_tier_health."""
-    found = await read_tier_health(core)
-    return None if found is None else [describe_tier_scrub(core, *one) for one in found.items()]
+    tiers = await read_tier_health(core)
+    if tiers is None:
+        return None
+    return [describe_tier_scrub(core, tier, health) for tier, health in tiers.items()]
 
 
 def describe_tier_scrub(core: Core, tier: str, health: TierHealth) -> TierScrub:
@@ -66,14 +68,14 @@ async def list_lost_copies(core: Core, tiers: Mapping[str, TierHealth]) -> list[
     return [
         LostCopyInfo(
             tier=tier,
-            bucket=names.get(bucket_of(one.owner), bucket_of(one.owner).hex()),
-            key=object_key(one.owner).decode(errors="replace"),
-            version_id=version_text(one.version_id),
-            copy=copy_name(core.layout.origin, one.copy_id),
-            reason=one.reason,
+            bucket=names.get(bucket_of(lost.owner), bucket_of(lost.owner).hex()),
+            key=object_key(lost.owner).decode(errors="replace"),
+            version_id=version_text(lost.version_id),
+            copy=copy_name(core.layout.origin, lost.copy_id),
+            reason=lost.reason,
         )
         for tier, health in tiers.items()
-        for one in health.lost
+        for lost in health.lost
     ]
 
 
@@ -82,8 +84,9 @@ async def find_copy_state(core: Core, version: Version) -> str | None:
     if version.tiered is None:
         return None
     health = (await read_tier_health(core) or {}).get(version.tiered.tier, TierHealth())
-    if known := next((one for one in health.lost if one.copy_id == version.tiered.copy_id), None):
-        return f"lost: {known.reason}"
+    for lost in health.lost:
+        if lost.copy_id == version.tiered.copy_id:
+            return f"lost: {lost.reason}"
     try:
         await probe_copy(core.store.context, version)
     except CorruptError as error:

@@ -47,13 +47,15 @@ async def find_unreadable(
     if lost:
         with trio.move_on_after(seconds), suppress(ClusterError):
             names = {bucket.bucket_id: bucket.name for bucket in await core.store.list_buckets()}
-    distinct = {(one.row, one.version and one.version.version_id): one for one in lost}
-    found = [_describe(core.layout, names, one) for one in distinct.values()]
-    return sorted(found, key=lambda one: (not one.holds_up, one.bucket, one.key)), is_complete
+    distinct = {(data.row, data.version and data.version.version_id): data for data in lost}
+    objects = [_describe(core.layout, names, data) for data in distinct.values()]
+    return sorted(
+        objects, key=lambda unreadable: (not unreadable.holds_up, unreadable.bucket, unreadable.key)
+    ), is_complete
 
 
 def _describe(layout: Layout, names: Mapping[bytes, str], lost: LostData) -> UnreadableObject:
-    found = UnreadableObject(
+    described = UnreadableObject(
         bucket=names.get(bucket_of(lost.row), bucket_of(lost.row).hex()),
         key=lost.owner[BUCKET_ID_BYTES + 1 :].decode(errors="replace"),
         shards=lost.shards,
@@ -62,10 +64,12 @@ def _describe(layout: Layout, names: Mapping[bytes, str], lost: LostData) -> Unr
         holds_up=_find_held_up(layout, lost),
     )
     if is_part(lost.row):
-        return replace(found, upload_id=part_upload(lost.row).hex(), part=number_of_part(lost.row))
+        return replace(
+            described, upload_id=part_upload(lost.row).hex(), part=number_of_part(lost.row)
+        )
     if lost.version is None:
-        return found
-    return replace(found, version_id=version_text(lost.version.version_id))
+        return described
+    return replace(described, version_id=version_text(lost.version.version_id))
 
 
 def _find_held_up(layout: Layout, lost: LostData) -> list[HeldUpWork]:
@@ -73,7 +77,7 @@ def _find_held_up(layout: Layout, lost: LostData) -> list[HeldUpWork]:
     work = list[HeldUpWork]()
     if partition is None:
         return work
-    if not all(one.is_settled for one in partition.positions):
+    if not all(position.is_settled for position in partition.positions):
         work.append("move")
     has_former_code = lost.part is not None and is_outdated(layout, lost.part)
     if layout.code_change is not None and (has_former_code or not partition.is_settled):
@@ -81,11 +85,11 @@ def _find_held_up(layout: Layout, lost: LostData) -> list[HeldUpWork]:
     return work
 
 
-def with_unreadable(status: ClusterStatus, found: Sequence[UnreadableObject]) -> ClusterStatus:
+def with_unreadable(status: ClusterStatus, objects: Sequence[UnreadableObject]) -> ClusterStatus:
     """Returns a status that names these objects, and predicts no end for the work that they hold up. Pure."""
 
     def hold(progress: MoveInfo, work: HeldUpWork) -> MoveInfo:
-        first = next((one for one in found if work in one.holds_up), None)
+        first = next((unreadable for unreadable in objects if work in unreadable.holds_up), None)
         if first is None:
             return progress
         reason = f"{_name(first)} is unreadable: see `storectl heal status`"
@@ -99,21 +103,26 @@ def with_unreadable(status: ClusterStatus, found: Sequence[UnreadableObject]) ->
     change = status.code_change
     return replace(
         status,
-        warnings=[*status.warnings, *map(_warn, found[:_MAX_WARNINGS])],
+        warnings=[*status.warnings, *map(_warn, objects[:_MAX_WARNINGS])],
         moves=status.moves and hold(status.moves, "move"),
         code_change=change and replace(change, progress=hold(change.progress, "code change")),
     )
 
 
-def _name(one: UnreadableObject) -> str:
+def _name(unreadable: UnreadableObject) -> str:
     """Clients choose the keys, so control characters are escaped."""
-    return repr(f"{one.bucket}/{one.key}")
+    return repr(f"{unreadable.bucket}/{unreadable.key}")
 
 
-def _warn(one: UnreadableObject) -> str:
-    work = " and ".join(_WORK[kind] for kind in one.holds_up)
-    key = shlex.quote(one.key) if one.key.isprintable() and one.key[:1] != "-" else "KEY"
+def _warn(unreadable: UnreadableObject) -> str:
+    work = " and ".join(_WORK[kind] for kind in unreadable.holds_up)
+    key = (
+        shlex.quote(unreadable.key)
+        if unreadable.key.isprintable() and unreadable.key[:1] != "-"
+        else "KEY"
+    )
+    effect = f", so {work} cannot end" if work else ""
     return (
-        f"{_name(one)} is unreadable{work and f', so {work} cannot end'}. If no drive that has it can return, run "
-        f"`storectl heal give-up {one.bucket} {key} {one.options}`"
+        f"{_name(unreadable)} is unreadable{effect}. If no drive that has it can return, run "
+        f"`storectl heal give-up {unreadable.bucket} {key} {unreadable.options}`"
     )

@@ -1,6 +1,7 @@
 """The layout document, which lists the nodes of the cluster and the drives of each partition.
 
-Every change raises its epoch by one (I18), except that a forced recovery raises it by more (ADR 21).
+Every change raises its epoch by one, so that an epoch names a single layout (I18). A forced recovery raises it by more,
+to overtake the changes that the lost nodes may have made (ADR 21).
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -13,7 +14,7 @@ from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
 from cluster.layout.levels import FIRST_LEVEL
 from cluster.layout.members import DriveEntry, MountDepth, NodeEntry
 from cluster.layout.names import Machines, machines_of
-from cluster.layout.partitions import SYSTEM, Code, CodeChange, DriveRef, Partition
+from cluster.layout.partitions import SYSTEM, Code, CodeChange, DriveRef, Partition, Position
 from cluster.layout.quorum import needed_shards
 
 BLOCK_BYTES = 64 * 1024
@@ -58,10 +59,9 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     epoch: int
     cluster: ClusterId
     nodes: tuple[NodeEntry, ...]
-    # Sorted by set and index.
-    partitions: tuple[Partition, ...]
+    partitions: tuple[Partition, ...]  # in the order of their indexes
     system_set: PartitionId  # the partition whose drives hold the system registers, or SYSTEM
-    k: int  # with m, the code of the store; see code_of
+    k: int  # with m, the code of new bodies
     m: int
     codec: str  # identity of the code: matrix and word size
     block: int = BLOCK_BYTES
@@ -105,7 +105,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     @property
     def n(self) -> int:
-        """The number of drives in a partition of the first set. Other sets may differ; see `code_of`."""
+        """The number of drives in an erasure set, unless the code is changing."""
         return self.k + self.m
 
     @property
@@ -141,7 +141,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     @property
     def supported_level(self) -> int:
         """The highest feature level that all members support, and at least the one in force."""
-        levels = (one.supported_level for one in self.nodes if one.node not in self.excluded)
+        levels = (entry.supported_level for entry in self.nodes if entry.node not in self.excluded)
         return max(min(levels, default=FIRST_LEVEL), self.feature_level)
 
     @property
@@ -153,15 +153,17 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     def given_up(self) -> set[DriveId]:
         """The drives abandoned in a forced recovery and not yet replaced. Computed on every access."""
         return {
-            p.drive for one in self.representatives for p in one.positions if p.recovery == "lost"
+            position.drive for position in self.distinct_positions if position.recovery == "lost"
         }
 
     def takes_back(self, drive: DriveId) -> bool:
         """Returns whether the last forced recovery readmitted this drive with its rows, which may be outdated."""
-        return self.recovery is not None and any(
-            (p.drive, p.recovery, p.since) == (drive, "refilling", self.recovery.epoch)
-            for one in self.partitions
-            for p in one.positions
+        if self.recovery is None:
+            return False
+        readmitted = (drive, "refilling", self.recovery.epoch)
+        return any(
+            (position.drive, position.recovery, position.since) == readmitted
+            for position in self.distinct_positions
         )
 
     @cached_property
@@ -176,9 +178,8 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         A machine without a zone is a zone of its own. If its nodes disagree, the last name in the alphabet counts.
         """
         machines = self.machines
-        named = dict(
-            sorted((machines[one.node], f"zone {one.zone}") for one in self.nodes if one.zone)
-        )
+        zoned = (entry for entry in self.nodes if entry.zone)
+        named = dict(sorted((machines[entry.node], f"zone {entry.zone}") for entry in zoned))
         if len(set(named.values())) < 2:
             return None
         return Machines({node: named.get(machine, machine) for node, machine in machines.items()})
@@ -186,7 +187,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     @cached_property
     def by_id(self) -> Mapping[int, Partition]:
         """The partitions by their ids."""
-        return {one.id: one for one in self.partitions}
+        return {partition.id: partition for partition in self.partitions}
 
     @cached_property
     def by_set(self) -> Mapping[int, Sequence[Partition]]:
@@ -198,24 +199,29 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     @cached_property
     def representatives(self) -> Sequence[Partition]:
-        """The first of each group of partitions that have the same set and positions, and so the same health.
+        """The first of each group of partitions whose erasure sets are equal in their drives and their state.
 
         The planner keeps these groups few, so in a large store there are far fewer of them than partitions.
         """
         first: dict[Hashable, Partition] = {}
-        for one in self.partitions:
-            first.setdefault((one.set_id, one.positions, one.resize), one)
+        for partition in self.partitions:
+            first.setdefault((partition.positions, partition.resize), partition)
         return list(first.values())
+
+    @cached_property
+    def distinct_positions(self) -> Sequence[Position]:
+        """The positions of the `representatives`. Every position of the layout is equal to one of them."""
+        return [position for partition in self.representatives for position in partition.positions]
 
     @cached_property
     def has_moves(self) -> bool:
         """Whether any position is moving."""
-        return any(p.is_moving for one in self.representatives for p in one.positions)
+        return any(position.is_moving for position in self.distinct_positions)
 
     @cached_property
     def holders(self) -> Sequence[DriveRef]:
         """The drives that hold positions, in document order."""
-        return list(dict.fromkeys(p.ref for one in self.representatives for p in one.positions))
+        return list(dict.fromkeys(position.ref for position in self.distinct_positions))
 
     @property
     def used_sets(self) -> tuple[int, ...]:
@@ -230,7 +236,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     @cached_property
     def code(self) -> Code:
         """The erasure code of new bodies."""
-        return self.partitions[0].code or Code(self.k, self.m)
+        return Code(self.k, self.m)
 
     @cached_property
     def masks(self) -> Mapping[int, int]:
@@ -239,13 +245,13 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     @cached_property
     def _by_drive(self) -> Mapping[DriveId, Sequence[tuple[Partition, int]]]:
-        found: dict[DriveId, list[tuple[Partition, int]]] = {}
-        for one in self.partitions:
-            for number, position in enumerate(one.positions):
+        by_drive: dict[DriveId, list[tuple[Partition, int]]] = {}
+        for partition in self.partitions:
+            for number, position in enumerate(partition.positions):
                 refs = (position, position.learner, position.previous)
                 for drive in dict.fromkeys(ref.drive for ref in refs if ref is not None):
-                    found.setdefault(drive, []).append((one, number))
-        return found
+                    by_drive.setdefault(drive, []).append((partition, number))
+        return by_drive
 
     def positions_of(self, drive: DriveId) -> Sequence[tuple[Partition, int]]:
         """Returns the partition and number of each position that names a drive, also as its learner or predecessor."""
@@ -266,7 +272,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return self.by_id[partition]
 
     def find_partition(self, partition: PartitionId) -> Partition | None:
-        """Returns the partition with this id, or None if its set was removed or it is newer than this layout."""
+        """Returns the partition with this id, or None if only a newer layout has it."""
         return self.by_id.get(partition)
 
     def code_of(self, set_id: int) -> Code:
@@ -274,18 +280,18 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return self.by_id[set_id].code or Code(self.k, self.m)
 
     def target_code(self, set_id: int) -> Code:
-        """Returns the code that a set has once the change in progress, if any, has ended."""
-        return self.code_of(set_id) if self.code_change is None else self.code_change.target
+        """Returns the code that the store has once the change in progress, if any, has ended."""
+        return self.code if self.code_change is None else self.code_change.target
 
     def stored_codes(self, partition: Partition) -> list[Code]:
         """Returns the codes that a partition's bodies may have, apart from those with fewer data shards."""
         former = () if self.code_change is None else self.code_change.former
-        codes = dict.fromkeys((self.code_of(partition.id), *former))
+        codes = dict.fromkeys((self.code, *former))
         return [code for code in codes if code.n <= len(partition.positions)]
 
     def count_needed(self, partition: Partition, body: Code) -> int:
         """Returns how many shards of a body must be durable (I4). One with a former code needs those of its own."""
-        code = self.code_of(partition.id)
+        code = self.code
         if code.n != body.n or code.k < body.k:
             code = body
         return needed_shards(body.k, code.k, code.n, partition.count_lost(code))
@@ -296,22 +302,23 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         From the end of the recoding on, that must be the present code, or one that an outage has made of it.
         """
         change = self.code_change
-        code = self.code_of(partition.id)
-        if self.code_since == 1 or (change is not None and change.step in {"widening", "recoding"}):
+        code = self.code
+        is_unchanged = self.code_since == 1
+        if is_unchanged or (change is not None and change.step in {"widening", "recoding"}):
             return body.n <= partition.width
         return body.n == code.n and body.k <= code.k
 
     def partitions_with(self, *changed: Partition) -> tuple[Partition, ...]:
-        """Returns the partitions, with each of `changed` replacing the one that has its id."""
-        by_id = {one.id: one for one in changed}
-        return tuple(by_id.get(one.id, one) for one in self.partitions)
+        """Returns the partitions, with each of `changed` replacing the partition that has its id."""
+        by_id = {partition.id: partition for partition in changed}
+        return tuple(by_id.get(partition.id, partition) for partition in self.partitions)
 
     @property
     def system_drives(self) -> tuple[DriveRef, ...]:
         """The drives that hold the system registers, without those that a change adds or removes."""
         if self.system_set == SYSTEM:
             return self.system
-        return tuple(p.ref for p in self.partition(self.system_set).positions)
+        return tuple(position.ref for position in self.partition(self.system_set).positions)
 
     def all_drives(self) -> tuple[DriveRef, ...]:
         """Returns every drive that holds or is about to hold rows, without duplicates, in document order."""
@@ -320,19 +327,16 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     @cached_property
     def named_drives(self) -> Mapping[DriveId, DriveRef]:
         """The result of `all_drives`, followed by the listed drives that hold nothing."""
-        return {ref.drive: ref for ref in (*self.all_drives(), *(one.ref for one in self.drives))}
+        listed = (entry.ref for entry in self.drives)
+        return {ref.drive: ref for ref in (*self.all_drives(), *listed)}
 
     @cached_property
     def _all_drives(self) -> tuple[DriveRef, ...]:
-        found: dict[DriveRef, None] = {}
-        for partition in self.representatives:
-            for position in partition.positions:
-                for ref in (position.ref, position.learner, position.previous):
-                    if ref is not None:
-                        found[ref] = None
-        for refs in (self.system, self.system_next, self.system_previous):
-            found |= dict.fromkeys(refs)
-        return tuple(found)
+        refs: list[DriveRef | None] = []
+        for position in self.distinct_positions:
+            refs += (position.ref, position.learner, position.previous)
+        refs += (*self.system, *self.system_next, *self.system_previous)
+        return tuple(ref for ref in dict.fromkeys(refs) if ref is not None)
 
 
 def describe_partition(layout: Layout, partition: PartitionId) -> str:

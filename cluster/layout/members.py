@@ -42,8 +42,8 @@ class NodeEntry(msgspec.Struct, frozen=True, array_like=True):
     supported_level: int = FIRST_LEVEL  # the highest feature level of that version
     zone: str = ""  # the failure domain above the machine, such as a rack
     in_maintenance: bool = False  # its drives are not rebuilt, however long it is away
-    successor: NodeId | None = None  # level 4: the node that has joined in its place (ADR 112)
-    mounts: tuple[tuple[str, MountDepth], ...] = ()  # level 4: by path, if it has a cluster secret
+    successor: NodeId | None = None  # the node that has joined in its place (ADR 112)
+    mounts: tuple[tuple[str, MountDepth], ...] = ()  # by path, if it has a cluster secret
 
     @property
     def mount_depths(self) -> dict[str, MountDepth]:

@@ -59,8 +59,8 @@ def machines_of(nodes: Sequence[NodeEntry]) -> Machines:
     names = node_names(nodes)
     return Machines(
         {
-            one.node: f"machine {one.machine}" if one.machine else f"node {names[one.node]}"
-            for one in nodes
+            entry.node: f"machine {entry.machine}" if entry.machine else f"node {names[entry.node]}"
+            for entry in nodes
         }
     )
 
@@ -73,7 +73,7 @@ def name_of(layout: _Layout, node: NodeId) -> str:
 def with_node_names(layout: _Layout, text: str) -> str:
     """Replaces "node ID" with "node NAME" in a message of a layer that knows only ids, such as the transport."""
     return re.sub(
-        r"(?<=\bnode )[0-9]{1,10}\b", lambda found: name_of(layout, NodeId(int(found[0]))), text
+        r"(?<=\bnode )[0-9]{1,10}\b", lambda match: name_of(layout, NodeId(int(match[0]))), text
     )
 
 
@@ -89,7 +89,11 @@ def find_node(layout: _Layout, text: str) -> list[NodeEntry]:
         entry
         for entry in layout.nodes
         if text in {names[entry.node], str(entry.node), entry.address}
-    ] or [entry for entry in layout.nodes if text in {entry.name, _split(entry.address)[0]}]
+    ]
+    if not matches:  # unlike those above, a stored name or a host may belong to several nodes
+        matches = [
+            entry for entry in layout.nodes if text in {entry.name, _split(entry.address)[0]}
+        ]
     if text and len(matches) == 1:
         return matches
     if text and matches:

@@ -1,7 +1,7 @@
 """The partitions of the layout, their positions and their erasure codes.
 
-An erasure set is a key space with one erasure code. It is cut into partitions by a hash of the key, and each partition
-has its own ordered list of n drives (ADR 55).
+A hash of the key divides the objects into partitions. Each partition is held by an erasure set, which is an ordered
+list of n = k + m drives, interleaved across machines. A drive usually belongs to many erasure sets (ADR 55).
 """
 
 import enum
@@ -11,8 +11,8 @@ import msgspec
 
 from cluster.base.ids import DriveId, NodeId, PartitionId
 
-SET_BITS = 16  # the low bits of a partition's id, which are the id of its set
-# The id of the pseudo set, and of its only partition, that holds the system registers. As the value of
+SET_BITS = 16  # the low bits of a partition's id, which are reserved and 0; its index is above them
+# The id of the pseudo partition that holds the system registers. As the value of
 # `Layout.system_set`, it means that `Layout.system` lists their drives.
 SYSTEM = PartitionId(-1)
 
@@ -78,7 +78,9 @@ class Position(msgspec.Struct, frozen=True, array_like=True):
     @property
     def receiver(self) -> DriveId:
         """The drive that holds the position once the handover that has begun, if any, is over."""
-        return (self.learner if self.handover == "copying" and self.learner else self).drive
+        if self.handover == "copying" and self.learner is not None:
+            return self.learner.drive
+        return self.drive
 
     @property
     def was_handed_over(self) -> bool:
@@ -132,25 +134,24 @@ class Resize(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Partition(msgspec.Struct, frozen=True, array_like=True):
-    """The keys of a set whose hashes end with the `bits` bits of `index`, and the n = k + m drives that store them.
+    """The keys whose hashes end with the `bits` bits of `index`, and the erasure set that stores them.
 
     Shard p of a body is stored at `positions[p]`. A split adds a bit, so one half keeps the index and with it the id.
     While the code changes, there may be more than n positions. All of them hold the records, and each body has its
     shards at the first of them.
     """
 
-    set_id: int
+    set_id: int  # reserved, and always 0
     positions: tuple[Position, ...]
-    code: Code | None = None  # None means the first pool's code; use Layout.code_of
-    # An unused set is empty and can be removed. Nothing is stored in a set until a layout marks it as used.
+    code: Code | None = None  # reserved
     is_used: bool = True  # reserved
     index: int = 0
-    bits: int = 0  # the same in all partitions of a set
+    bits: int = 0  # the same in all partitions
     resize: Resize | None = None
 
     @property
     def id(self) -> PartitionId:
-        """The id of the partition. That of a set's first partition is the id of the set."""
+        """The id of the partition. That of the first one is 0."""
         return PartitionId(self.set_id | self.index << SET_BITS)
 
     @property

@@ -70,7 +70,7 @@ def durable_shards(k: int, n: int) -> int:
 
 
 def fewest_shards(k: int, n: int) -> int:
-    """Returns the minimum number of durable shards for any body in a set, even one with fewer than k data shards."""
+    """Returns the minimum number of durable shards for any body, even one with fewer than k data shards."""
     return min(durable_shards(k, n), Quorum(n).accept)
 
 
@@ -96,12 +96,12 @@ def data_shards(k: int, m: int, *, live: int, full: int, lost: int = 0) -> int |
 
     An offline drive receives its shard when it returns, but a full drive may never do so. Each full drive therefore
     costs one data shard, so that the other drives still hold m parity shards, and the body survives as many drive and
-    machine losses as any other (ADR 19). The result is None if the set cannot store the body.
+    machine losses as any other (ADR 19). The result is None if the partition cannot store the body.
     """
     adaptive = adaptive_data_shards(k, m, live, lost)
     return None if adaptive is None or full >= k else min(adaptive, k - full)
 
 
 def needed_shards(body_k: int, k: int, n: int, lost: int = 0) -> int:
-    """Returns how many shards of a body with `body_k` data shards must be durable in a set with a k-of-n code."""
+    """Returns how many shards of a body with `body_k` data shards must be durable if the store has a k-of-n code."""
     return max(durable_shards(body_k, n), min(fewest_shards(k, n), n - lost))

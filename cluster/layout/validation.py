@@ -101,11 +101,11 @@ def _check_positions(layout: Layout) -> None:
             if fault := _find_fault(position, layout.epoch):
                 _check(False, f"partition {partition.id} position {number}: {fault}")
             # A drive may be designated to take a position back while it is still a source of shards.
-            is_waiting = position.handover != "copying"
-            refs = (position, None if is_waiting else position.learner, position.previous)
+            learner = position.learner if position.handover == "copying" else None
+            refs = (position, learner, position.previous)
             taken.update((partition.id, ref.drive) for ref in refs if ref is not None)
         if partition.is_handing_over:
-            others = [one for one in partition.positions if not one.is_settled]
+            others = [position for position in partition.positions if not position.is_settled]
             _check(len(others) == 1, "a handover overlaps with another change of its partition")
             _check(partition.id != layout.system_set, "a handover moves the system registers")
         if partition.resize is not None:
@@ -120,7 +120,7 @@ def _check_resize(layout: Layout, partition: Partition, resize: Resize) -> None:
     fewer, more = sorted((resize.old, resize.new))
     _check(1 <= fewer < more == len(partition.positions), "a resize does not fit its positions")
     _check(layout.code_change is not None, "a resize without a change of the code")
-    is_alone = all(one.is_settled for one in partition.positions)
+    is_alone = all(position.is_settled for position in partition.positions)
     _check(is_alone, "a resize overlaps with another change of its partition")
     _check(partition.id != layout.system_set, "a resize changes the voters of the system registers")
 
@@ -139,8 +139,8 @@ def _find_fault(position: Position, epoch: int) -> str:
 
 def _check_system(layout: Layout) -> None:
     if layout.system_set == SYSTEM:
-        is_allowed = len(layout.system) in SYSTEM_SIZES or (layout.system_forced and layout.system)
-        _check(bool(is_allowed), f"{len(layout.system)} system drives")
+        size = len(layout.system)
+        _check(size in SYSTEM_SIZES or (layout.system_forced and size > 0), f"{size} system drives")
     else:
         _check(
             layout.find_partition(layout.system_set) is not None,

@@ -41,21 +41,22 @@ def voters_of(layout: Layout, partition: PartitionId) -> Voters:
     """Returns the voters of a partition, or of the system registers for SYSTEM. Raises KeyError if it is unknown."""
     if partition == SYSTEM:
         return _system_voters(layout)
-    positions = layout.partition(partition).positions
+    held = layout.partition(partition)
+    positions = held.positions
     refs = tuple(position.ref for position in positions)
-    if layout.partition(partition).is_recovering:
+    if held.is_recovering:
         return Voters(refs, _reduced_electorate(positions))
-    if (resize := layout.partition(partition).resize) is not None:
-        read = all_vote(layout.partition(partition).readers).read
-        return Voters(
-            refs, Electorate(read, all_vote(resize.old).accept + all_vote(resize.new).accept)
-        )
+    if (resize := held.resize) is not None:
+        of_both = all_vote(resize.old).accept + all_vote(resize.new).accept
+        return Voters(refs, Electorate(all_vote(held.readers).read, of_both))
     voters = sum(1 << i for i, position in enumerate(positions) if position.voting)
     quorum = Quorum(len(positions))
     accept: tuple[Group, ...] = (Group(voters, quorum.accept),)
     for number, position in enumerate(positions):
         if (partner := position.partner) is not None:
-            accept += (Group(voters & ~(1 << number) | 1 << len(refs), quorum.accept),)
+            # The partner is appended to the drives, and takes the place of this position in a second majority.
+            with_partner = voters & ~(1 << number) | 1 << len(refs)
+            accept += (Group(with_partner, quorum.accept),)
             refs += (partner,)
     return Voters(refs, Electorate(Group(voters, quorum.read), accept))
 
@@ -63,7 +64,8 @@ def voters_of(layout: Layout, partition: PartitionId) -> Voters:
 def _reduced_electorate(positions: Sequence[Position]) -> Electorate:
     members = sum(1 << i for i, position in enumerate(positions) if position.recovery != "lost")
     refilling = sum(position.recovery == "refilling" for position in positions)
-    count, quorum = max(1, members.bit_count()), Quorum(len(positions))  # no quorum is ever empty
+    count = max(1, members.bit_count())  # no quorum is ever empty
+    quorum = Quorum(len(positions))
     read = min(count, quorum.read + refilling)
     accept = min(count, quorum.accept)
     return Electorate(Group(members, read), (Group(members, accept),))
@@ -85,5 +87,5 @@ def _system_voters(layout: Layout) -> Voters:
     return Voters(everyone, Electorate(electorate.read, (*electorate.accept, *groups)))
 
 
-def _bitmap(everyone: tuple[DriveRef, ...], some: Iterable[DriveRef]) -> int:
-    return sum(1 << everyone.index(ref) for ref in some)
+def _bitmap(everyone: tuple[DriveRef, ...], members: Iterable[DriveRef]) -> int:
+    return sum(1 << everyone.index(ref) for ref in members)

@@ -77,13 +77,13 @@ class LayoutAgreement:
         """
         async with self._lock:
             copies = (read_copy(copy.data) for copy in self._copies())
-            layouts = [self._inherit(found) for found in copies if found is not None]
+            layouts = [self._inherit(layout) for layout in copies if layout is not None]
             if layouts:
                 self._check_cluster(layouts[0])
                 self._put_in_force(layouts[0])
-            for found in layouts:
-                if self._is_newer(found):
-                    self._put_in_force(found)
+            for layout in layouts:
+                if self._is_newer(layout):
+                    self._put_in_force(layout)
             await self._write_copies(self.current, self.encoded)
         return self.current
 
@@ -182,11 +182,10 @@ class LayoutAgreement:
         except PreconditionError:
             return False
         except OutcomeUnknownError:
-            with suppress(UnavailableError):  # then the outcome stays unknown
-                await self._read(
-                    registers
-                )  # a read settles the outcome, by confirming what it returns
-            chosen = [one for one in self.current.history if one.epoch == changed.epoch]
+            # A read settles the outcome, by confirming what it returns. If it fails, the outcome stays unknown.
+            with suppress(UnavailableError):
+                await self._read(registers)
+            chosen = [change for change in self.current.history if change.epoch == changed.epoch]
             if not chosen:
                 raise
             is_last = self.current.epoch == changed.epoch
@@ -195,11 +194,12 @@ class LayoutAgreement:
         return True
 
     async def _read(self, registers: RegisterClient) -> Version | None:
+        """Adopts the layout in the register, and returns its version, or None if it has never been written."""
         epoch = self.current.epoch  # a peer may bring a newer one during the read
-        found = await registers.read_document(LAYOUT_DOCUMENT)
-        if found is None:
+        document = await registers.read_document(LAYOUT_DOCUMENT)
+        if document is None:
             return None
-        data = found[0]
+        data, version = document
         if self.current.ancestors:  # the register holds the parent's layout until the first change
             with suppress(FeatureLevelError):  # `adopt` reports it
                 data = encode_layout(self._inherit(decode_layout(data)))
@@ -209,7 +209,7 @@ class LayoutAgreement:
         if recovery is not None and stored < recovery.epoch:
             # A forced layout takes effect before it is in the register. The first node that is able to stores it there.
             with suppress(PreconditionError):
-                expect = (HeadIs(version_ballot=found[1].version_ballot),)
+                expect = (HeadIs(version_ballot=version.version_ballot),)
                 await registers.write_document(LAYOUT_DOCUMENT, self.encoded, expect=expect)
             return await self._read(registers)
         if stored < epoch:
@@ -217,7 +217,7 @@ class LayoutAgreement:
             raise LayoutConflictError(
                 f"the layout's register is behind epoch {epoch} of this node's drives"
             )
-        return found[1]
+        return version
 
     def _inherit(self, layout: Layout) -> Layout:
         return inherit_layout(layout, self.current.cluster, self.current.ancestors)
@@ -235,7 +235,9 @@ class LayoutAgreement:
         return layout.epoch > self.current.epoch
 
     def _put_in_force(self, layout: Layout) -> None:
-        before, self.current, self.encoded = self.current, layout, encode_layout(layout)
+        before = self.current
+        self.encoded = encode_layout(layout)
+        self.current = layout
         if before.epoch != layout.epoch:
             self._on_change(before, layout)
         changed = self._changed

@@ -32,7 +32,7 @@ def find_system_size(
     """
     # It should also survive as many drives as the code does, and be readable without one of two machines, which takes
     # an even size.
-    parity = max(layout.target_code(one).m for one in layout.by_set) if layout.drives else 0
+    parity = layout.target_code(0).m if layout.drives else 0
 
     def rate(system: Sequence[DriveRef]) -> tuple[int, ...]:
         survives = placement_tolerates(layout, system)
@@ -47,13 +47,15 @@ def find_system_size(
         )
 
     best = (-1,) if must_move or layout.system_forced else rate(layout.system_drives)
-    found = None
+    best_size = None
     largest = max(_LARGEST_SIZE, 2 * parity + 1)
     sizes = [size for size in SYSTEM_SIZES if size <= largest]
-    for size in [len(layout.system_drives), *sizes] if must_move else sizes:
+    if must_move:
+        sizes.insert(0, len(layout.system_drives))  # of equally good sizes, the first is chosen
+    for size in sizes:
         with suppress(NotInLayoutError):
-            survives = rate(choose_system_drives(layout, size, down))
-            if survives > best:
-                best = survives
-                found = size
-    return found
+            rating = rate(choose_system_drives(layout, size, down))
+            if rating > best:
+                best = rating
+                best_size = size
+    return best_size

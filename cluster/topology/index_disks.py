@@ -25,15 +25,15 @@ def depends_on_one(layout: Layout, disks: Mapping[DriveId, int]) -> bool:
 
 def becomes_dependent(before: Layout, after: Layout) -> bool:
     """Returns whether a change makes the store depend on one disk with indexes."""
-    return depends_on_one(after, after.index_disks) and not depends_on_one(
-        before, before.index_disks
-    )
+    is_dependent = depends_on_one(after, after.index_disks)
+    return is_dependent and not depends_on_one(before, before.index_disks)
 
 
 def set_index_disks(layout: Layout, labels: Mapping[DriveId, int]) -> Layout:
     """Sets `DriveEntry.index_disk` of these drives. Raises WrongStepError if that changes nothing."""
     drives = tuple(
-        replace(one, index_disk=labels.get(one.drive, one.index_disk)) for one in layout.drives
+        replace(entry, index_disk=labels.get(entry.drive, entry.index_disk))
+        for entry in layout.drives
     )
     if drives == layout.drives:
         raise WrongStepError("the layout has these disks already")

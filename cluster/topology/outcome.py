@@ -1,6 +1,5 @@
 """Builds the layouts that a store is expected to have, so that plans are judged as the status will judge them. Pure."""
 
-
 from msgspec.structs import replace
 
 from cluster.layout.document import Layout

@@ -43,9 +43,9 @@ def remaining_tolerance(
     *,
     can_read: bool = True,
     can_write: bool | None = None,
-    set_id: int | None = None,
+    objects_only: bool = False,
 ) -> RemainingTolerance:
-    """Returns the remaining tolerance of one set, or of the whole cluster if `set_id` is None.
+    """Returns the remaining tolerance of the cluster. `objects_only` is as in `tolerates`.
 
     `can_write` says whether a PUT succeeds now. By default, that is concluded from the states of the drives. A drive
     without a status counts as out of service.
@@ -55,7 +55,7 @@ def remaining_tolerance(
     down = placed - {drive.drive for drive in drives if drive.state in VOTING}
     full = {drive.drive for drive in drives if drive.state in FULL}
     lacking = _find_lacking(layout, drives, down) - down
-    count = partial(tolerates, layout, disks=find_shared_disks(drives), set_id=set_id)
+    count = partial(tolerates, layout, disks=find_shared_disks(drives), objects_only=objects_only)
     best = count(down)
     reads = count(down, lacking=lacking) if lacking else best
     writes = count(down | full) if full else best
@@ -65,9 +65,14 @@ def remaining_tolerance(
         can_write = writes.write_drives >= 0
 
     def combine(of_reads: int, of_writes: int) -> tuple[int | None, int | None, int]:
-        read = -1 if not can_read else None if is_unknown else of_reads
+        """Returns the numbers for both reads and writes, for reads, and for writes."""
         write = max(0, of_writes) if can_write else -1
-        return read if read is None or write < 0 else min(read, write), read, write
+        if not can_read:
+            return -1, -1, write
+        if is_unknown:
+            return None, None, write
+        both = of_reads if write < 0 else min(of_reads, write)
+        return both, of_reads, write
 
     return RemainingTolerance(
         *combine(reads.read_drives, writes.write_drives),
@@ -81,8 +86,7 @@ def count_missing_shards(layout: Layout, drives: Sequence[DriveStatus]) -> list[
     """Returns the length of each repair queue, without the shards that are moving there from another drive."""
     receiving = {
         position.receiver
-        for partition in layout.representatives
-        for position in partition.positions
+        for position in layout.distinct_positions
         if position.handover or position.was_handed_over
     }
     return [
@@ -103,6 +107,8 @@ def _find_lacking(
     # only a sample of the hints. The others may be for any peer, unless a peer that is down explains them.
     with_hints = {drive.drive for drive in drives if drive.holds_hints}
     lacking.update(*(drive.backlog.behind for drive in drives if drive.holds_hints))
-    groups = [{p.drive for p in partition.positions} for partition in layout.representatives]
+    groups = [
+        {position.drive for position in partition.positions} for partition in layout.representatives
+    ]
     unexplained = with_hints.difference(*(group for group in groups if group & down))
     return lacking.union(*(group for group in groups if group & unexplained))

@@ -17,12 +17,10 @@ from cluster.topology.tolerance import Tolerance, placement_tolerates, weakest
 
 @attrs.frozen(slots=False)
 class SafeSteps:
-    """The judgments for one layout. The first takes time in proportion to its distinct groups of drives."""
+    """The judgments for one layout. The first takes time in proportion to its distinct erasure sets."""
 
     _layout: Layout
-    _moves: dict[tuple[int, tuple[Position, ...]], list[list[int]]] = attrs.field(
-        init=False, factory=dict
-    )
+    _moves: dict[tuple[Position, ...], list[list[int]]] = attrs.field(init=False, factory=dict)
 
     def list_moves(self, partition: Partition) -> list[int]:
         """Returns the positions of a settled partition whose planned moves may be next, the most urgent first.
@@ -35,7 +33,7 @@ class SafeSteps:
 
     def rank_moves(self, partition: Partition) -> list[list[int]]:
         """Returns the result of `list_moves` in groups that are equally urgent."""
-        key = partition.set_id, partition.positions
+        key = partition.positions
         if key not in self._moves:
             self._moves[key] = self._find_moves(partition)
         return self._moves[key]
@@ -43,7 +41,9 @@ class SafeSteps:
     def can_move(self) -> bool:
         """Returns whether a move has begun, or a planned one may be next."""
         partitions = self._layout.representatives
-        return any(not one.is_settled or self.list_moves(one) for one in partitions)
+        return any(
+            not partition.is_settled or self.list_moves(partition) for partition in partitions
+        )
 
     def must_move_before_recoding(self) -> bool:
         """Returns whether bodies with the target code would be the store's weakest until some moves have been made.
@@ -70,7 +70,9 @@ class SafeSteps:
         codes = dict.fromkeys((*layout.stored_codes(partition), layout.target_code(partition.id)))
 
         def judge(drives: Sequence[DriveRef]) -> list[Tolerance]:
-            return [placement_tolerates(layout, drives, c) for c in codes if c.n <= len(drives)]
+            return [
+                placement_tolerates(layout, drives, code) for code in codes if code.n <= len(drives)
+            ]
 
         results = {
             number: judge([*refs[:number], position.learner, *refs[number + 1 :]])
@@ -109,22 +111,34 @@ def _judge(
     drives_of: Callable[[Partition], Iterator[list[DriveRef]]],
     codes_of: Callable[[Partition], Sequence[Code]],
 ) -> Tolerance:
-    found = {
+    tolerances = {
         placement_tolerates(layout, refs, code)
         for partition in layout.representatives
         for refs in drives_of(partition)
         for code in codes_of(partition)
         if code.n <= len(refs)
     }
-    return weakest(*found)
+    return weakest(*tolerances)
 
 
 def _present_drives(partition: Partition) -> Iterator[list[DriveRef]]:
     """Yields the drives of a partition, or in a handover those before it and those after it."""
     positions = partition.positions
-    yield [(p.previous if p.was_handed_over else None) or p.ref for p in positions]
+    yield [_drive_before_handover(position) for position in positions]
     if not partition.is_settled:
-        yield [(p.learner if p.handover == "copying" else None) or p.ref for p in positions]
+        yield [_drive_after_handover(position) for position in positions]
+
+
+def _drive_before_handover(position: Position) -> DriveRef:
+    if position.was_handed_over and position.previous is not None:
+        return position.previous
+    return position.ref
+
+
+def _drive_after_handover(position: Position) -> DriveRef:
+    if position.handover == "copying" and position.learner is not None:
+        return position.learner
+    return position.ref
 
 
 def _planned_drives(partition: Partition) -> Iterator[list[DriveRef]]:

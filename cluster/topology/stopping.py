@@ -7,7 +7,7 @@ from collections.abc import Collection, Set as AbstractSet
 
 from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.layout.document import Layout, describe_partition
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import SYSTEM, Position
 from cluster.layout.votes import voters_of
 from cluster.topology.tolerance import partition_tolerates
 
@@ -22,14 +22,15 @@ def partitions_with(layout: Layout, drives: AbstractSet[DriveId]) -> list[Partit
 
     Of the partitions that have the same positions, only the first is returned.
     """
+
+    def is_affected(position: Position) -> bool:
+        refs = (position.ref, position.previous, position.partner)
+        return any(ref is not None and ref.drive in drives for ref in refs)
+
     return [
-        one.id
-        for one in layout.representatives
-        if any(
-            ref and ref.drive in drives
-            for p in one.positions
-            for ref in (p.ref, p.previous, p.partner)
-        )
+        partition.id
+        for partition in layout.representatives
+        if any(map(is_affected, partition.positions))
     ]
 
 
@@ -54,8 +55,11 @@ def describe_shortfall(
     holds_system = voters_of(layout, SYSTEM).bitmap(stopping)
     if holds_system and partition_tolerates(layout, SYSTEM, gone).drives < 0:
         return f"{describe_partition(layout, SYSTEM)} would lose its quorum"
-    for partition in partitions_with(layout, stopping) if full else ():
-        now, then = (partition_tolerates(layout, partition, some | full) for some in (down, gone))
+    if not full:
+        return ""
+    for partition in partitions_with(layout, stopping):
+        now = partition_tolerates(layout, partition, down | full)
+        then = partition_tolerates(layout, partition, gone | full)
         if then.write_drives < 0 <= now.write_drives:
             return "too few of the other drives have free space for writes"
     return ""

@@ -74,7 +74,7 @@ def tolerates(
     *,
     lacking: Collection[DriveId] = (),
     disks: Mapping[DriveId, int] | None = None,
-    set_id: int | None = None,
+    objects_only: bool = False,
 ) -> Tolerance:
     """Returns the tolerance of the weakest partition, or that of the system set if it is weaker.
 
@@ -83,14 +83,13 @@ def tolerates(
         down: The drives that have failed already.
         lacking: The drives that vote, but may lack the shard of any object.
         disks: The disks of the drives that share one, by default the disks with indexes that the layout names.
-        set_id: The erasure set whose partitions count, by default all.
+        objects_only: Whether to ignore a move of the system registers that begins on a partition's drives.
     """
     needs = _Needs(layout, down, lacking)
-    if set_id is None or layout.system_set == SYSTEM:
+    if not objects_only or layout.system_set == SYSTEM:
         needs.add_votes(voters_of(layout, SYSTEM))
     for partition in layout.representatives:
-        if set_id in {None, partition.set_id}:
-            needs.add_partition(partition)
+        needs.add_partition(partition)
     return needs.count(disks)
 
 
@@ -154,7 +153,7 @@ class _Needs:
             holders = filter(None, map(find_holders, partition.positions[: code.n]))
             for refs in product(*holders):
                 self.add_read((ref for ref in refs if ref.drive not in self._lacking), code.k)
-        code = self._layout.code_of(partition.set_id)
+        code = self._layout.code
         fewest = fewest_live_for_a_put(code.k, code.m, partition.count_lost(code))
         self.add_write((position.ref for position in partition.positions[: code.n]), fewest)
 
@@ -199,6 +198,6 @@ def _count_losses(domains: Iterable[Hashable], needed: int) -> int:
     losses = -1
     left = sum(sizes)
     while left >= needed:
-        losses = losses + 1
-        left = left - sizes.pop()
+        losses += 1
+        left -= sizes.pop()
     return losses

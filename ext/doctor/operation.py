@@ -12,7 +12,7 @@ from cluster.admin.api.diagnosis import CheckName, CheckResult, Diagnosis, GetDi
 from cluster.admin.api.status import ClusterStatus
 from cluster.admin.handlers.status import describe_cluster
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.admin.space_warnings import describe_unequal, list_narrow_sets
+from cluster.admin.space_warnings import describe_unequal
 from cluster.admin.state_disks import warn_of_state_fault
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.engine.local.file_system.mount_table import read_mounts
@@ -158,13 +158,11 @@ def compare_systems(systems: Sequence[NodeSystem], silent: Sequence[str]) -> Ite
 
 async def _examine_cluster(node: Node) -> list[CheckResult]:
     """Sorts the warnings of the cluster's status into the checks, and adds those about clocks."""
-    drives = {drive.drive: drive for drive in await node.core.drive_statuses()}
+    drives = await node.core.drive_statuses()
     status = await describe_cluster(node)
     findings = []
-    for partition in list_narrow_sets(node.layout):
-        members = [drives[ref.drive] for ref in partition.positions if ref.drive in drives]
-        if problem := describe_unequal(members):
-            findings.append(CheckResult("drives", "warning", problem))
+    if problem := describe_unequal(node.layout, drives):
+        findings.append(CheckResult("drives", "warning", problem))
     clock_problems = node.core.clock_watch.problems().values()
     findings += [CheckResult("clocks", "error", problem) for problem in clock_problems]
     reported = {finding.message for finding in findings}

@@ -1,6 +1,6 @@
 """Derives gauges from the status of the cluster, so that Prometheus and `storectl cluster status` always agree.
 
-Every node reports its own view of the cluster and its sets, but only its own drives.
+Every node reports its own view of the cluster, but only its own drives.
 """
 
 import platform
@@ -362,7 +362,7 @@ def measure(measures: Measures[_T], subject: _T, *labels: str) -> Iterator[Sampl
 
 
 def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
-    """Yields the gauges of the cluster, its sets, the other nodes, and this node's drives."""
+    """Yields the gauges of the cluster, the other nodes, and this node's drives."""
     yield _BUILD, (__version__, platform.python_version(), status.cluster), 1
     yield from _sample_cluster(status)
     yield from measure(_OF_NODE, node)

@@ -50,11 +50,11 @@ class DriveInfo(AdminResponse, frozen=True):
     node_name: str
     machine: str
     path: str  # if its node does not answer, a placeholder without a "/"
-    set: int | None  # null if the drive has no position in an erasure set
+    set: int | None  # 0 if the drive is in any erasure set, otherwise null
     position: int | None  # also null if it differs from object to object
     state: str  # a value of DriveState
     reason: str  # why the drive is not active, and what to do about it
-    votes: bool  # it has copied the object metadata of its set, and counts for quorums
+    votes: bool  # it has copied the object metadata of its partitions, and counts for quorums
     is_complete: bool  # it has received all shards of its position
     is_retiring: bool  # its data is moving to the other drives
     total_bytes: int | None
@@ -64,7 +64,7 @@ class DriveInfo(AdminResponse, frozen=True):
     scrub: ScrubProgress
     # The part of `used_bytes` that is free pages of its index. They return to the file system in the background.
     reclaimable_bytes: int | None = None
-    # Always false, because a drive may hold another position in each partition.
+    # Always false, because a drive may hold another position in each erasure set. Clients of version 1.3 read it.
     has_fixed_position: bool = True
     # Why its disk must stay in the machine even without the drive; empty if no reason is known.
     removal_warning: str = ""
@@ -146,7 +146,7 @@ class ReplacementPlan(AdminResponse, frozen=True):
     node: int  # of the new drive
     node_name: str
     renews_index: bool  # the directory is that of the old drive, and keeps its shard files
-    tolerates_drives: int  # further losses until the rebuild ends; -1 if the set accepts no writes
+    tolerates_drives: int  # further losses until the rebuild ends; -1 if some writes fail
     tolerates_drives_then: int  # further losses after it
 
 
@@ -170,7 +170,7 @@ class ReplacedDrive(AdminResponse, frozen=True):
     old: str
     drive: str
     node: int
-    set: int | None  # null if the data of the old drive has already been rebuilt on the others
+    set: int | None  # 0, or null if the data of the old drive has been rebuilt on the others
     position: int | None
     epoch: int
 

@@ -12,17 +12,17 @@ class DriveLocation(AdminResponse, frozen=True):
 
 
 class PositionInfo(DriveLocation, frozen=True):
-    """A drive of an erasure set. See DriveInfo."""
+    """A drive that holds objects. See DriveInfo."""
 
     votes: bool
     is_complete: bool
-    share: float  # the fraction of the set's objects of which it holds a shard
+    share: float  # the fraction of the objects of which it holds a shard
 
 
 class SetInfo(AdminResponse, frozen=True):
-    """An erasure set."""
+    """The drives of all erasure sets together. Clients of version 1.3 need `set` and `is_used`."""
 
-    set: int
+    set: int  # always 0
     code: str  # such as "4+2"
     is_used: bool  # always true
     positions: list[PositionInfo]  # one for each drive
@@ -34,8 +34,8 @@ class LayoutInfo(AdminResponse, frozen=True):
 
     cluster: str
     epoch: int
-    code: str  # of the first set
-    sets: list[SetInfo]
+    code: str
+    sets: list[SetInfo]  # always one
     system: list[DriveLocation]  # the drives that store the layout, buckets and users
     is_system_changing: bool
     unused_drives: list[DriveLocation]  # they hold no objects yet, or no longer

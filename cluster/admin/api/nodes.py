@@ -112,10 +112,10 @@ class RevokeNode(AdminRequest[NodeRevocation], frozen=True):
 
 
 class DegradedSet(AdminResponse, frozen=True):
-    """An erasure set that contains failed drives of a node that is being retired."""
+    """The fault tolerance of the erasure sets while a node with failed drives is being retired."""
 
-    set_id: int
-    tolerates: int  # further losses until the rebuild ends; -1 if the set accepts no writes
+    set_id: int  # always 0; clients of version 1.3 need it
+    tolerates: int  # further losses until the rebuild ends; -1 if some writes fail
     tolerates_then: int  # further losses after it
 
 

@@ -24,7 +24,7 @@ class AffectedDrive(DriveLocation, frozen=True):
 
 
 class AffectedSet(AdminResponse, frozen=True):
-    """An erasure set, and which acknowledged changes the recovery may undo in it."""
+    """The system set or the worst affected erasure set, and which acknowledged changes may be undone in it."""
 
     set: int | Literal["system"]
     drives: int
@@ -70,11 +70,11 @@ class UndecodablePage(AdminResponse, frozen=True):
 
 
 class ListUndecodableObjects(AdminRequest[UndecodablePage], frozen=True):
-    """Lists the objects of a set that the survivors cannot decode. A page takes up to five seconds."""
+    """Lists the objects that the survivors cannot decode. A page takes up to five seconds."""
 
     route = "GET /recovery/undecodable"
     survivors: str
-    set: int
+    set: int  # always 0
     start: Annotated[str, msgspec.Meta(pattern=r"^([0-9a-f]{2})*$")] = ""
 
 

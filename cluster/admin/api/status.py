@@ -42,9 +42,9 @@ class UnreadableCount(AdminResponse, frozen=True):
 
 
 class SetHealth(AdminResponse, frozen=True):
-    """The health of an erasure set."""
+    """The health of the erasure sets together, as the weakest of them determines it."""
 
-    set: int
+    set: int  # always 0; clients of version 1.3 need it
     code: str
     drives: int
     voting: int
@@ -63,11 +63,10 @@ class QueueInfo(AdminResponse, frozen=True, kw_only=True):
 
     name: str
     changes: int
-    bytes: int  # an estimate, counted once although every drive of a set has a copy
+    bytes: int  # an estimate, counted once although several drives have a copy
     oldest_seconds: float
-    dropped: (
-        int  # all that were ever lost at the limit; 0 unless some were within the last seven days
-    )
+    # All that were ever lost at the limit. It is 0 unless some were lost within the last seven days.
+    dropped: int
     advice: str  # the command that tells more
 
 
@@ -75,7 +74,7 @@ class QueueReport(AdminResponse, frozen=True, kw_only=True):
     """The space that the queues of the change feed take."""
 
     bytes: int  # see QueueInfo
-    limit_ratio: float  # the fraction of its limit that the fullest set uses
+    limit_ratio: float  # the fraction of their limit that they use
     is_limited: bool  # always true
     # The queues that have 1 MiB, are a minute old or have lost changes: at most 20, the largest first.
     backlogs: list[QueueInfo]
@@ -123,7 +122,7 @@ class ClusterStatus(AdminResponse, frozen=True):
     tolerates: FaultTolerance
     unreadable: UnreadableCount
     nodes: list[NodeInfo]
-    sets: list[SetHealth]
+    sets: list[SetHealth]  # always one
     drives: list[DriveInfo]  # those in erasure sets, and the other drives of this node
     missing_shards: int | None  # the total length of all repair queues; null if it is unknown
     # About how many recent writes have all their shards, but metadata that is still on its way to a busy drive. That is
@@ -193,7 +192,7 @@ class PartPlacement(AdminResponse, frozen=True):
     data_id: str
     code: str
     codec: str
-    set: int
+    set: int  # always 0
     shards: list[ShardInfo]
     shared: bool = False  # other objects may use the same shards
 
@@ -204,7 +203,7 @@ class ObjectPlacement(AdminResponse, frozen=True):
     bucket: BucketIdentity
     key: str
     row: str  # the key of its row in the drives' indexes, in hexadecimal
-    home_set: int  # the erasure set that stores its metadata
+    home_set: int  # always 0
     ballot: tuple[int, ...]  # of the last change of its metadata
     version: VersionInfo
     parts: list[PartPlacement]

@@ -25,13 +25,13 @@ def quota_fields(quota: Quota | None, usage: Usage | None) -> dict[str, int | No
 async def add_up_usage(
     context: AdminContext, buckets: Sequence[Bucket], group_of: Callable[[Bucket], str]
 ) -> Callable[[str], Usage | None]:
-    """Returns a function that gives the usage of a group of buckets, or None if a set has no read quorum."""
+    """Returns a function that gives the usage of a group of buckets, or None if a partition has no read quorum."""
     try:
-        found = await context.node.store.usage(buckets)
+        usages = await context.node.store.usage(buckets)
     except QuorumError:
         return lambda _: None
     totals = defaultdict[str, Usage](lambda: NO_USAGE)
-    for bucket, counts in zip(buckets, found, strict=True):
+    for bucket, counts in zip(buckets, usages, strict=True):
         totals[group_of(bucket)] += stored_usage(counts)
     return totals.__getitem__
 
@@ -111,7 +111,9 @@ async def _create_account(context: AdminContext, request: api.CreateAccount) -> 
 async def _remove_account(context: AdminContext, request: api.RemoveAccount) -> None:
     node = context.node
     name = request.account
-    bucket = next((one for one in await node.store.list_buckets() if one.owner == name), None)
+    bucket = next(
+        (bucket for bucket in await node.store.list_buckets() if bucket.owner == name), None
+    )
     if bucket is not None and name != DEFAULT_ACCOUNT:
         raise ConfigError(f"account {name} has the bucket {bucket.name}: delete its buckets first")
     await node.directory.remove_account(name)

@@ -127,7 +127,7 @@ async def _plan_replacement(
     for old in await known_drives(context.node):
         if not is_replaceable(context.node.layout, old) or old.status.state in ANSWERING:
             continue
-        taken = (*request.reserved, *(one.new.drive for one in plans.planned if one.new))
+        taken = (*request.reserved, *(plan.new.drive for plan in plans.planned if plan.new))
         try:
             plans.planned.extend(await _plan_one(context, old, replace(request, reserved=taken)))
         except (ConfigError, AdminError) as error:
@@ -146,13 +146,12 @@ async def _replace(context: AdminContext, request: api.ReplaceDrive) -> api.Repl
         return await context.forward(executor, request)
     planned = await _plan_here(node, old, request)
     new = await start_replacement(node, planned)
-    at = planned.position
     return api.ReplacedDrive(
         old=old.ref.drive.hex(),
         drive=new.drive.hex(),
         node=new.node,
-        set=None if at is None else at.set_id,
-        position=None if at is None else at.position,
+        set=None if planned.position is None else 0,
+        position=None if planned.position is None else planned.position.position,
         epoch=node.layout.epoch,
     )
 
@@ -202,8 +201,11 @@ async def _retire(
         require_imported(node.layout)
         checked = await check_retirement(node, [old.ref.drive], old.name, force=request.force)
         if not request.force:
-            leaving = {old.ref, *(one.ref for one in node.layout.drives if one.state == "retiring")}
-            staying = [one.status for one in drives if one.ref not in leaving]
+            leaving = {
+                old.ref,
+                *(entry.ref for entry in node.layout.drives if entry.state == "retiring"),
+            }
+            staying = [drive.status for drive in drives if drive.ref not in leaving]
             check_disk_is_freed(old.status, old.node_name, staying)
         if request.is_change():
             await node.core.rebalancer.list_drives()
@@ -250,8 +252,8 @@ async def _readmit(context: AdminContext, request: api.ReadmitDrives) -> list[ap
                 results[host] = await context.forward(host, forwarded)
         except (UnavailableError, AdminError) as error:  # the other nodes' results still count
             results[host] = [
-                api.ReadmittedDrive(one.ref.drive.hex(), one.status.path, "refused", str(error))
-                for one in by_node[host]
+                api.ReadmittedDrive(drive.ref.drive.hex(), drive.status.path, "refused", str(error))
+                for drive in by_node[host]
             ]
 
     async with trio.open_nursery() as nursery:

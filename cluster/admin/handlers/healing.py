@@ -28,7 +28,7 @@ _SEARCH_SECONDS = 10.0
 
 async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> api.RepairReport:
     core = context.node.core
-    drives = await _drives_in_sets(context.node)
+    drives = await _drives_in_use(context.node)
     counts = [drive.missing_shards for drive in drives]
     lost, is_complete = await find_unreadable(core, _SEARCH_SECONDS, with_shards=any(counts))
     tiers = await read_tier_health(core)
@@ -36,18 +36,20 @@ async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> a
         **asdict(describe_background(core.background.switch.settings)),
         missing_shards=None if None in counts else sum(count or 0 for count in counts),
         drives=[
-            api.DriveRepairs(one.drive, one.node, one.node_name, one.path, one.missing_shards)
-            for one in drives
+            api.DriveRepairs(
+                drive.drive, drive.node, drive.node_name, drive.path, drive.missing_shards
+            )
+            for drive in drives
         ],
         lost=lost,
-        lost_keys=await list_lost_keys(core) if any(one.lost_ranges for one in drives) else (),
+        lost_keys=await list_lost_keys(core) if any(drive.lost_ranges for drive in drives) else (),
         are_all_lost_shown=is_complete,
         lost_copies=await list_lost_copies(core, tiers or {}),
-        lost_copy_count=None if tiers is None else sum(one.lost_count for one in tiers.values()),
+        lost_copy_count=None if tiers is None else sum(tier.lost_count for tier in tiers.values()),
     )
 
 
-async def _drives_in_sets(node: Node) -> list[DriveInfo]:
+async def _drives_in_use(node: Node) -> list[DriveInfo]:
     drives = describe_drives(node, node.layout, await node.core.drive_statuses())
     return [
         drive for drive in drives if drive.set is not None or drive.state in {"coming", "leaving"}
@@ -76,13 +78,13 @@ async def _give_up(context: AdminContext, request: api.GiveUpObject) -> None:
 
 async def _give_up_keys(context: AdminContext, request: api.GiveUpKeys) -> None:
     node = context.node
-    found = find_known_drive(await known_drives(node), request.drive, node.core.me)
-    if found.ref.node != node.core.me:
-        await context.forward(found.ref.node, api.GiveUpKeys(found.ref.drive.hex(), request.force))
+    named = find_known_drive(await known_drives(node), request.drive, node.core.me)
+    if named.ref.node != node.core.me:
+        await context.forward(named.ref.node, api.GiveUpKeys(named.ref.drive.hex(), request.force))
         return
-    drive = node.slots.by_id.get(found.ref.drive)
+    drive = node.slots.by_id.get(named.ref.drive)
     if drive is None or drive.lost_rows is None:
-        raise ConfigError(f"{found.name} is out of service: {found.status.reason}")
+        raise ConfigError(f"{named.name} is out of service: {named.status.reason}")
     try:
         await give_up_ranges(node.core, drive.lost_rows, force=request.force)
     except QuorumError as error:
@@ -90,7 +92,7 @@ async def _give_up_keys(context: AdminContext, request: api.GiveUpKeys) -> None:
             "a drive that may have the metadata does not answer: bring it back, or use --force if it is lost"
         ) from error
     except DriveError as error:
-        raise UnavailableError(f"{found.name} has failed: {error}") from error
+        raise UnavailableError(f"{named.name} has failed: {error}") from error
 
 
 def describe_background(settings: BackgroundSettings | None) -> api.BackgroundState:
@@ -126,13 +128,13 @@ async def _start_scrub(context: AdminContext, request: api.StartScrub) -> api.Ba
             lambda old: replace(old, scrub_request=old.scrub_request + 1)
         )
         return describe_background(settings)
-    found = find_known_drive(await known_drives(node), request.drive, node.core.me)
-    if found.ref.node != node.core.me:
-        return await context.forward(found.ref.node, api.StartScrub(found.ref.drive.hex()))
-    drive = node.slots.by_id.get(found.ref.drive)
+    named = find_known_drive(await known_drives(node), request.drive, node.core.me)
+    if named.ref.node != node.core.me:
+        return await context.forward(named.ref.node, api.StartScrub(named.ref.drive.hex()))
+    drive = node.slots.by_id.get(named.ref.drive)
     if not isinstance(drive, IndexedDrive) or drive.state not in ANSWERING:
         raise ConfigError(
-            f"{found.name} is out of service, so it cannot be scrubbed: {found.status.reason}"
+            f"{named.name} is out of service, so it cannot be scrubbed: {named.status.reason}"
         )
     drive.start_scrub()
     return describe_background(control.switch.settings)
@@ -154,13 +156,15 @@ async def _set_scrub_window(context: AdminContext, request: api.SetScrubWindow) 
 
 async def _get_scrub_status(context: AdminContext, _: api.GetScrubStatus) -> api.ScrubReport:
     core = context.node.core
-    drives = await _drives_in_sets(context.node)
+    drives = await _drives_in_use(context.node)
     return api.ScrubReport(
         **asdict(summarize_scrubs(drives, core.runtime.wall_ms())),
         **asdict(describe_background(core.background.switch.settings)),
         drives=[
-            api.DriveScrub(one.drive, one.node, one.node_name, one.path, **asdict(one.scrub))
-            for one in drives
+            api.DriveScrub(
+                drive.drive, drive.node, drive.node_name, drive.path, **asdict(drive.scrub)
+            )
+            for drive in drives
         ],
         tiers=await describe_tier_scrubs(core),
     )
@@ -173,8 +177,10 @@ def summarize_scrubs(drives: Sequence[DriveInfo], now_ms: int) -> api.ScrubSumma
     return api.ScrubSummary(
         now_ms=now_ms,
         checked_ms=min(checked, default=None) if len(checked) == len(scrubs) else None,
-        progress=min((one.progress for one in scrubs if one.progress is not None), default=None),
-        end_ms=max((one.end_ms for one in scrubs if one.end_ms is not None), default=None),
+        progress=min(
+            (scrub.progress for scrub in scrubs if scrub.progress is not None), default=None
+        ),
+        end_ms=max((scrub.end_ms for scrub in scrubs if scrub.end_ms is not None), default=None),
         corruptions=sum(scrub.corruptions or 0 for scrub in scrubs),
     )
 

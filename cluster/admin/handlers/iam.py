@@ -159,7 +159,9 @@ async def _compare_secret(context: AdminContext, request: api.CompareSecret) -> 
         sealed = (await editor.read(key_name(name), AccessKey))[0].sealed
     else:
         providers = await context.node.directory.providers()
-        sealed = next((one.client_secret for one in providers if one.name == name), b"")
+        sealed = next(
+            (provider.client_secret for provider in providers if provider.name == name), b""
+        )
     if not (sealed and editor.vault.can_open(sealed)):
         return not request.secret and not sealed
     stored = editor.vault.unseal(sealed).secret_key

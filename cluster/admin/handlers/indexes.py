@@ -64,7 +64,7 @@ async def _move(context: AdminContext, request: _Request) -> api.IndexMoves:
         return api.IndexMoves(
             node_name=name_of(node.layout, host), moves=[], warnings=[], activity=moving
         )
-    every = (one.drive_id for one in node.slots.drives if isinstance(one.root, Path))
+    every = (drive.drive_id for drive in node.slots.drives if isinstance(drive.root, Path))
     return await _advance(node, request, [ref.drive for ref in refs] or list(every))
 
 
@@ -82,39 +82,31 @@ async def _advance(node: Node, request: _Request, chosen: Sequence[DriveId]) -> 
         activity = "waiting for a busy drive to answer"
         return api.IndexMoves(node_name=name, moves=[], warnings=[], activity=activity)
     targets = choose_targets(
-        [statuses[one] for one in node.slots.by_id if one in statuses], chosen, places
+        [statuses[drive] for drive in node.slots.by_id if drive in statuses], chosen, places
     )
-    left = {drive: to for drive, to in targets.items() if not is_in_place(statuses[drive], to)}
+    left = {
+        drive: target
+        for drive, target in targets.items()
+        if not is_in_place(statuses[drive], target)
+    }
     _check_space(node, inventory, drives, left)
     labels = label_disks(inventory, core.me, targets)
-    risks = []
-    moved = 0
-    if left and not request.back:
-        is_dependent, moved = await core.runtime.offload(
-            partial(judge_targets, inventory, targets, labels)
-        )
-        risks += [DEPENDENCE] * is_dependent
-    repaired = as_repaired(inventory.layout)
-    risks += [_OUTAGE] * any(describe_shortfall(repaired, {drive}) for drive in left)
-    if risks and not request.force:
-        advice = "Use more disks for the indexes, or move fewer of them. " * (DEPENDENCE in risks)
-        raise ConfigError(f"{', and '.join(risks)}. {advice}To accept the risk, use --force")
+    risks, moved = await _check_risks(node, request, inventory, targets, left, labels)
     activity = ""
     if request.is_change():
         # The planner learns of a disk before an index arrives there, and forgets it only after the index has left.
-        await _record(
-            node, {one: label for one, label in labels.items() if label or one not in left}
-        )
+        due = {drive: label for drive, label in labels.items() if label or drive not in left}
+        await _record(node, due)
         if left:
             activity = await _begin_next(node, inventory, left, risks)
     moves = [
         api.IndexMove(
             drive.hex(),
             statuses[drive].path,
-            to.directory if to else None,
+            target.directory if target else None,
             drives[drive].directory.free_pages.file_bytes,
         )
-        for drive, to in left.items()
+        for drive, target in left.items()
     ]
     return api.IndexMoves(
         node_name=name_of(node.layout, core.me),
@@ -125,16 +117,46 @@ async def _advance(node: Node, request: _Request, chosen: Sequence[DriveId]) -> 
     )
 
 
+async def _check_risks(
+    node: Node,
+    request: _Request,
+    inventory: Inventory,
+    targets: Targets,
+    left: Targets,
+    labels: Mapping[DriveId, int],
+) -> tuple[list[str], int]:
+    """Returns the risks of the moves that are `left`, and the bytes of shards that the planner moves because of them.
+
+    Raises ConfigError if there is a risk that the request does not accept.
+    """
+    risks = []
+    moved_bytes = 0
+    if left and not request.back:
+        judge = partial(judge_targets, inventory, targets, labels)
+        is_dependent, moved_bytes = await node.core.runtime.offload(judge)
+        if is_dependent:
+            risks.append(DEPENDENCE)
+    repaired = as_repaired(inventory.layout)
+    if any(describe_shortfall(repaired, {drive}) for drive in left):
+        risks.append(_OUTAGE)
+    if risks and not request.force:
+        advice = "To accept the risk, use --force"
+        if DEPENDENCE in risks:
+            advice = f"Use more disks for the indexes, or move fewer of them. {advice}"
+        raise ConfigError(f"{', and '.join(risks)}. {advice}")
+    return risks, moved_bytes
+
+
 def _find_serving(node: Node, inventory: Inventory, drive: DriveId) -> LocalDrive:
-    found = node.slots.by_id.get(drive)
-    if not isinstance(found, LocalDrive) or found.state not in ANSWERING:
+    serving = node.slots.by_id.get(drive)
+    if not isinstance(serving, LocalDrive) or serving.state not in ANSWERING:
         raise ConfigError(
             f"drive {drive.hex()[:8]} is not a directory in service, so its index cannot be moved: see "
             "`storectl drive list`, or name only the other drives"
         )
     if drive not in inventory.statuses:
-        raise UnavailableError(f"{found.root} has not answered in time: try again")
-    return found
+        raise UnavailableError(f"{serving.root} has not answered in time: try again")
+    return serving
 
 
 def _measure_places(node: Node, request: _Request) -> list[IndexStatus]:
@@ -159,10 +181,11 @@ def _measure_places(node: Node, request: _Request) -> list[IndexStatus]:
         raise ConfigError(f"{path} is not a writable directory: mount its disk, and create it")
 
     wanted = [Path(request.to)] if request.to else directories
-    found = call_for_directories(measure, wanted)
-    for path in set(wanted) - found.keys():
-        raise UnavailableError(f"the disk of {path} does not answer")
-    return [found[path] for path in wanted]
+    measured = call_for_directories(measure, wanted)
+    for path in wanted:
+        if path not in measured:
+            raise UnavailableError(f"the disk of {path} does not answer")
+    return [measured[path] for path in wanted]
 
 
 def _warn_of_system_disk(node: Node, left: Targets) -> list[str]:
@@ -171,7 +194,7 @@ def _warn_of_system_disk(node: Node, left: Targets) -> list[str]:
     return [
         f"{directory} is on the system disk. If an SSD belongs there, mount it first"
         for directory in sorted(
-            {to.directory for to in left.values() if to and to.disk == system != 0}
+            {target.directory for target in left.values() if target and target.disk == system != 0}
         )
     ]
 
@@ -207,7 +230,7 @@ async def _begin_next(
     node: Node, inventory: Inventory, left: Targets, accepted: Sequence[str]
 ) -> str:
     """Begins the first move unless it has to wait, and returns what is going on."""
-    (drive, target), *_ = left.items()
+    drive, target = next(iter(left.items()))
     if target and DEPENDENCE not in accepted:
         now, then = (expect_index_disks(inventory, moves) for moves in ({}, {drive: target}))
         layout = node.layout
@@ -234,7 +257,7 @@ def _describe_moving(node: Node) -> str:
 async def _wait_for_copy(node: Node) -> None:
     """Waits a while for a move on this node. Raises ConfigError, once, if the last one has failed."""
     with trio.move_on_after(_WAIT_SECONDS):
-        while any(one.state is DriveState.MOVING for one in node.slots.drives):
+        while any(drive.state is DriveState.MOVING for drive in node.slots.drives):
             await node.slots.wait_changed()
     for keeper in node.slots.keepers.values():
         if failure := keeper.move_failure:

@@ -31,8 +31,8 @@ async def _get_layout(context: AdminContext, _: api.GetLayout | api.ApplyLayout)
     return api.LayoutInfo(
         cluster=layout.cluster.hex(),
         epoch=layout.epoch,
-        code=f"{layout.k}+{layout.m}",
-        sets=[_describe_set(layout, set_id, names) for set_id in layout.by_set],
+        code=str(layout.code),
+        sets=[_describe_holders(layout, names)],
         system=[
             api.DriveLocation(ref.drive.hex(), ref.node, names[ref.node])
             for ref in layout.system_drives
@@ -46,28 +46,28 @@ async def _get_layout(context: AdminContext, _: api.GetLayout | api.ApplyLayout)
     )
 
 
-def _describe_set(layout: Layout, set_id: int, names: NodeNames) -> api.SetInfo:
-    partitions = layout.by_set[set_id]
+def _describe_holders(layout: Layout, names: NodeNames) -> api.SetInfo:
+    partitions = layout.partitions
     held = defaultdict[DriveRef, list[Position]](list)
-    positions = [position for one in partitions for position in one.positions]
+    positions = [position for partition in partitions for position in partition.positions]
     for position in positions:
         held[position.ref].append(position)
     return api.SetInfo(
-        set=set_id,
-        code=str(layout.code_of(set_id)),
+        set=0,
+        code=str(layout.code),
         is_used=True,
         positions=[
             api.PositionInfo(
                 ref.drive.hex(),
                 ref.node,
                 names[ref.node],
-                votes=all(one.voting for one in some),
-                is_complete=all(one.data_complete for one in some),
-                share=len(some) / len(partitions),
+                votes=all(position.voting for position in of_drive),
+                is_complete=all(position.data_complete for position in of_drive),
+                share=len(of_drive) / len(partitions),
             )
-            for ref, some in held.items()
+            for ref, of_drive in held.items()
         ],
-        moves=sum(one.is_moving for one in positions),
+        moves=sum(position.is_moving for position in positions),
     )
 
 
@@ -103,14 +103,14 @@ async def _plan_code(context: AdminContext, request: PlanCode | ChangeCode) -> C
     inventory = await _take_inventory(context.node)
     target = Code(profile.k, profile.m)
     plan = await core.runtime.offload(partial(plan_code, inventory, target, force=request.force))
-    drives = [(one.ref.node, one.status) for one in await known_drives(context.node)]
+    drives = [(drive.ref.node, drive.status) for drive in await known_drives(context.node)]
     shared = list(find_shared_state_disks(context.node, drives))
     if not request.force and core.layout.code_change is None:  # going back is always possible
-        for one in shared:
-            check_code(one, target)
+        for disk in shared:
+            check_code(disk, target)
     if isinstance(request, ChangeCode):
         await core.rebalancer.change_code(target, inventory)
-    return replace(plan, warnings=tuple(warn_of_state_disk(one, target) for one in shared))
+    return replace(plan, warnings=tuple(warn_of_state_disk(disk, target) for disk in shared))
 
 
 async def _list_history(

@@ -68,8 +68,8 @@ async def _list_nodes(context: AdminContext, _: api.ListNodes) -> list[api.NodeI
 
 
 async def _find_nodes(context: AdminContext, request: api.FindNodes) -> list[api.NodeInfo]:
-    found = {entry.node for entry in find_node(context.node.layout, request.node)}
-    return [row for row in describe_nodes(context.node) if row.node in found]
+    named = {entry.node for entry in find_node(context.node.layout, request.node)}
+    return [row for row in describe_nodes(context.node) if row.node in named]
 
 
 def check_token_request(request: api.CreateJoinToken) -> None:
@@ -149,7 +149,7 @@ async def _retire(
     has_drives = any(entry.node == target for entry in usable_drives(checked))
     if not progress.is_empty or len(targets) > 1 or (is_changing and has_drives):
         drives = [ref.drive for ref in node.core.rebalancer.known_drives() if ref.node in targets]
-        names = ", ".join(name_of(node.layout, one) for one in targets)
+        names = ", ".join(name_of(node.layout, member) for member in targets)
         checked = await check_retirement(node, drives, f"node {names}", force=request.force)
     if request.is_change():
         await node.core.rebalancer.list_drives()

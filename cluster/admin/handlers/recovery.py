@@ -17,7 +17,7 @@ from cluster.healing.repair.undecodable import Survey, Undecodable
 from cluster.healing.settings import span_of
 from cluster.layout.document import Layout
 from cluster.layout.names import node_names
-from cluster.layout.partitions import SYSTEM, KeySpace, set_of
+from cluster.layout.partitions import SYSTEM, KeySpace
 from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_remaining_steps
 from cluster.node.running import Node
@@ -63,9 +63,11 @@ def _describe_plan(
     }
     return api.RecoveryPlan(
         lost_nodes=[
-            api.AbandonedNode(one.node, names[one.node], node.core.peers.node(one.node).reason)
-            for one in layout.nodes
-            if one.node in layout.members and one.node not in survivors.nodes
+            api.AbandonedNode(
+                entry.node, names[entry.node], node.core.peers.node(entry.node).reason
+            )
+            for entry in layout.nodes
+            if entry.node in layout.members and entry.node not in survivors.nodes
         ],
         lost_drives=[row for drive, row in drives.items() if drive not in survivors.drives],
         rolled_back_drives=[row for drive, row in drives.items() if drive in survivors.rolled_back],
@@ -77,13 +79,13 @@ def _describe_plan(
 
 
 def describe_risks(layout: Layout, planned: ForcedRecovery) -> list[api.AffectedSet]:
-    """Describes the system set, and each other set by the partition that loses the most. Pure."""
+    """Describes the system set, and then the objects by the partition that loses the most. Pure."""
 
     def rate(row: api.AffectedSet) -> tuple[int, int]:
         return list(Risk).index(Risk(row.may_undo)), -row.surviving
 
-    sets = [[SYSTEM], *([one.id for one in some] for some in layout.by_set.values())]
-    return [max(map(partial(_describe_partition, layout, planned), ids), key=rate) for ids in sets]
+    describe = partial(_describe_partition, layout, planned)
+    return [describe(SYSTEM), max(map(describe, layout.by_id), key=rate)]
 
 
 def _describe_partition(
@@ -93,7 +95,7 @@ def _describe_partition(
     survivors = planned.survivors
     read = voters.electorate.read
     return api.AffectedSet(
-        set="system" if partition == SYSTEM else set_of(partition),
+        set="system" if partition == SYSTEM else 0,
         drives=len(voters.refs),
         surviving=voters.bitmap(survivors.drives).bit_count(),
         intact_voters=(
@@ -126,7 +128,7 @@ async def _list_undecodable(
 ) -> api.UndecodablePage:
     node = context.node
     planned = await _plan_again(node, request.survivors)
-    if request.set not in node.layout.by_set:
+    if request.set != KeySpace.OBJECTS:
         raise NotFoundError("set", str(request.set))
     survey = Survey(node.registers, node.layout, node.core.layout_drives, planned.survivors.drives)
     start: RowKey | None = RowKey(bytes.fromhex(request.start)) or span_of(KeySpace.OBJECTS)[0]
@@ -138,14 +140,14 @@ async def _list_undecodable(
     names = await survey.bucket_names() if found else {}
     objects = [
         api.UndecodableVersion(
-            bucket=names[bucket_of(one.owner)],
-            key=object_key(one.owner).decode(errors="replace"),
-            version_id=version_text(one.version_id) if one.version_id else None,
-            shards=one.shards,
-            needed=one.needed,
+            bucket=names[bucket_of(version.owner)],
+            key=object_key(version.owner).decode(errors="replace"),
+            version_id=version_text(version.version_id) if version.version_id else None,
+            shards=version.shards,
+            needed=version.needed,
         )
-        for one in found
-        if bucket_of(one.owner) in names  # otherwise the bucket has been deleted
+        for version in found
+        if bucket_of(version.owner) in names  # otherwise the bucket has been deleted
     ]
     return api.UndecodablePage(objects, next=None if start is None else start.hex())
 

@@ -54,10 +54,12 @@ def report_settings(config: Config) -> list[api.SettingInForce]:
 
 def _as_toml(value: Any, censor: Callable[[str], str]) -> str:
     if isinstance(value, Mapping):
-        pairs = (f"{name} = {_as_toml(one, lambda _: _HIDDEN)}" for name, one in value.items())
+        pairs = (
+            f"{name} = {_as_toml(member, lambda _: _HIDDEN)}" for name, member in value.items()
+        )
         return f"{{{', '.join(pairs)}}}"
     if isinstance(value, list | tuple):
-        return f"[{', '.join(_as_toml(one, censor) for one in value)}]"
+        return f"[{', '.join(_as_toml(element, censor) for element in value)}]"
     shown = value if isinstance(value, int | float) else censor(str(value))
     return json.dumps(shown, ensure_ascii=False)
 

@@ -52,26 +52,17 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     statuses, catching_up = node.recent_writes.apply(lag, await node.core.drive_statuses())
     is_ready, reason = await node.ready()
     drives = describe_drives(node, layout, statuses)
-    # A failed drive that has been rebuilt on the others lacks nothing.
-    in_use = {ref.drive for ref in layout.all_drives()}
-    missing = [
-        None if status.holds_hints else count
-        for status, count in zip(statuses, count_missing_shards(layout, statuses), strict=True)
-        if status.drive in in_use
-    ]
-    placed = {ref.drive for ref in layout.holders}
-    shares = divide_shared_space([status for status in statuses if status.drive in placed])
-    sets = [_describe_set(node, layout, set_id, statuses, shares) for set_id in layout.by_set]
+    health = _describe_health(node, layout, statuses)
     remaining = remaining_tolerance(
-        layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
+        layout, statuses, can_read=node.waits is None, can_write=health.can_write
     )
     (lost, is_complete), queues, tiers, moves = await _read_registers(node, statuses, remaining)
-    if remaining.read_drives is None and any(one.lost_ranges for one in statuses):
+    if remaining.read_drives is None and any(drive.lost_ranges for drive in statuses):
         is_complete = False
     status = api.ClusterStatus(
         cluster=layout.cluster.hex(),
         epoch=layout.epoch,
-        code=", ".join(dict.fromkeys(one.code for one in sets)),
+        code=health.code,
         codec=layout.codec,
         feature_level=layout.feature_level,
         supported_level=layout.supported_level,
@@ -80,18 +71,18 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         has_quorum=not node.core.describe_lost_quorum(),
         tolerates=api.FaultTolerance(**asdict(remaining)),
         unreadable=api.UnreadableCount(
-            len(lost), not is_complete, sum(bool(one.holds_up) for one in lost)
+            len(lost), not is_complete, sum(bool(unreadable.holds_up) for unreadable in lost)
         ),
         nodes=describe_nodes(node),
-        sets=sets,
+        sets=[health],
         drives=drives,
-        missing_shards=None if None in missing else sum(count or 0 for count in missing),
+        missing_shards=_sum_missing_shards(layout, statuses),
         catching_up=catching_up,
-        slow_drives=sum(one.drive in lag.slow and one.state in STAGING for one in statuses),
+        slow_drives=sum(drive.drive in lag.slow and drive.state in STAGING for drive in statuses),
         uploads_waiting=lag.queued,
         scrub=summarize_scrubs(drives, node.core.runtime.wall_ms()),
         background=describe_background(node.core.background.switch.settings),
-        warnings=list_warnings(node, statuses, sets, queues, tiers or (), moves, lag),
+        warnings=list_warnings(node, statuses, health, queues, tiers or (), moves, lag),
         fork=describe_fork(layout),
         sign_of_copy=node.core.outbound.sign_of_copy or None,
         queues=queues,
@@ -102,6 +93,19 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         has_parity=has_parity(layout),
     )
     return with_unreadable(status, lost)
+
+
+def _sum_missing_shards(layout: Layout, statuses: Sequence[DriveStatus]) -> int | None:
+    """Returns the length of all repair queues, or None if one is unknown, or hints show that some may be too short."""
+    in_use = {ref.drive for ref in layout.all_drives()}
+    total = 0
+    for status, count in zip(statuses, count_missing_shards(layout, statuses), strict=True):
+        if status.drive not in in_use:
+            continue  # a failed drive that has been rebuilt on the others lacks nothing
+        if count is None or status.holds_hints:
+            return None
+        total += count
+    return total
 
 
 async def _read_registers(
@@ -141,57 +145,62 @@ async def _search_unreadable(node: Node, remaining: RemainingTolerance) -> _Unre
     return await find_unreadable(node.core, _SEARCH_SECONDS, with_shards=with_shards)
 
 
-def _describe_set(
-    node: Node,
-    layout: Layout,
-    set_id: int,
-    drives: Sequence[DriveStatus],
-    shares: Sequence[DriveStatus],
-) -> api.SetHealth:
-    """Describes a set by its weakest partition. It is full when the first of them is."""
-    code = layout.code_of(set_id)
-    loads = _find_loads(layout)
-    partitions = [one for one in layout.representatives if one.set_id == set_id]
-    members = {position.drive for one in partitions for position in one.positions}
-    refusals = (_find_refusal(node, one.id) for one in partitions)
-    refusal, is_full = next((found for found in refusals if found[0]), ("", False))
+def _describe_health(node: Node, layout: Layout, drives: Sequence[DriveStatus]) -> api.SetHealth:
+    """Describes the store by its weakest erasure set. It is full when the first of them is."""
+    code = layout.code
+    partitions = layout.representatives
+    members = {ref.drive for ref in layout.holders}
+    refusals = (_find_refusal(node, partition.id) for partition in partitions)
+    refusal, is_full = next(((text, full) for text, full in refusals if text), ("", False))
     counts = remaining_tolerance(
-        layout, drives, set_id=set_id, can_read=node.waits is None, can_write=not refusal
+        layout, drives, objects_only=True, can_read=node.waits is None, can_write=not refusal
     )
-    sizes = [
-        round(one.usage.total / loads[one.drive])
-        for one in shares
-        if one.drive in members and one.drive in loads and one.usage is not None
-    ]
-    whole, divided = ({one.drive: one for one in some} for some in (drives, shares))
+    # One object may use all the free space of a shared file system. In the long run, its drives divide that space.
+    whole = {drive.drive: drive for drive in drives}
+    shares = divide_shared_space([drive for drive in drives if drive.drive in members])
+    divided = {drive.drive: drive for drive in shares}
+    loads = _find_loads(layout)
     return api.SetHealth(
-        set=set_id,
+        set=0,
         code=str(code),
         drives=len(members),
         voting=sum(drive.drive in members and drive.state in VOTING for drive in drives),
         can_write=not refusal,
         is_full=is_full,
-        largest_object_bytes=min(_find_room(code, one, whole, {}) for one in partitions),
-        total_bytes=code.k * min(filter(None, sizes), default=0) or None,
-        free_bytes=min(_find_room(code, one, divided, loads) for one in partitions),
+        largest_object_bytes=min(
+            _find_room(code, partition, whole, {}) for partition in partitions
+        ),
+        total_bytes=_find_capacity(code, shares, loads),
+        free_bytes=min(_find_room(code, partition, divided, loads) for partition in partitions),
         refusal=refusal,
         tolerates=api.FaultTolerance(**asdict(counts)),
     )
 
 
 def _find_loads(layout: Layout) -> dict[DriveId, float]:
-    """Returns for each drive the fraction of a set's objects of which it has a shard, summed over the sets."""
-    loads: dict[DriveId, float] = {}
-    for partitions in layout.by_set.values():
-        n = layout.code_of(partitions[0].id).n
-        counts = Counter(position.drive for one in partitions for position in one.positions[:n])
-        for drive, count in counts.items():
-            loads[drive] = loads.get(drive, 0) + count / len(partitions)
-    return loads
+    """Returns for each drive the fraction of the objects of which it has a shard."""
+    counts = Counter(
+        position.drive
+        for partition in layout.partitions
+        for position in partition.positions[: layout.n]
+    )
+    return {drive: count / len(layout.partitions) for drive, count in counts.items()}
+
+
+def _find_capacity(
+    code: Code, drives: Sequence[DriveStatus], loads: Mapping[DriveId, float]
+) -> int | None:
+    """Returns the bytes of objects with which the first drive is full, or None if no drive reports a size."""
+    sizes = (
+        round(drive.usage.total / loads[drive.drive])
+        for drive in drives
+        if drive.drive in loads and drive.usage is not None
+    )
+    return code.k * min(filter(None, sizes), default=0) or None
 
 
 def _find_refusal(node: Node, partition: PartitionId) -> tuple[str, bool]:
-    """Returns why a PUT to this set would be refused, or an empty string, and whether the set is out of space."""
+    """Returns why a PUT to a partition would be refused, or an empty string, and whether it is out of space."""
     if node.waits is not None:
         return node.waits.reason, False
     try:
@@ -214,7 +223,7 @@ def _find_room(
     Without `loads`, that is the size of the largest object that the partition can store now.
     """
     positions = partition.positions[: code.n]
-    drives = [statuses[one.drive] for one in positions if one.drive in statuses]
+    drives = [statuses[position.drive] for position in positions if position.drive in statuses]
     spaces = sorted(
         round(drive.usage.available / loads.get(drive.drive, 1))
         for drive in drives
@@ -248,9 +257,12 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
         parts = decode_parts(data) if data is not None else ()
     shared = await read_shared_parts(node.store.context, parts)
     parts = tuple(
-        p if p.shared is None else replace(shared[p.shared], number=p.number, shared=p.shared)
-        for p in parts
+        part
+        if part.shared is None
+        else replace(shared[part.shared], number=part.number, shared=part.shared)
+        for part in parts
     )
+    copy = None if live.tiered is None else copy_name(node.layout.origin, live.tiered.copy_id)
     return api.ObjectPlacement(
         bucket=api.BucketIdentity(bucket.name, bucket.bucket_id.hex(), bucket.epoch),
         key=request.key,
@@ -264,9 +276,7 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
             mtime_ms=live.mtime_ms,
             inline=live.body is not None and not live.body.count and not live.is_cold,
             tier=None if live.tiered is None else live.tiered.tier,
-            copy=None
-            if live.tiered is None
-            else copy_name(node.layout.origin, live.tiered.copy_id),
+            copy=copy,
             copy_state=await find_copy_state(node.core, live),
             external=live.external is not None,
         ),
@@ -292,7 +302,7 @@ async def _describe_part(node: Node, row: RowKey, part: Part) -> api.PartPlaceme
         data_id=part.data_id.hex(),
         code=f"{part.k}+{part.m}",
         codec=part.codec,
-        set=part.reserved,
+        set=0,
         shards=shards,
         shared=part.shared is not None,
     )

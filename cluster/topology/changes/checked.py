@@ -25,9 +25,10 @@ def as_checked(checked: Layout, change: Callable[[Layout], Layout]) -> Callable[
     """Returns a change that raises OutdatedCheckError if what was found for the layout `checked` may not hold."""
 
     def guarded(now: Layout) -> Layout:
-        before, left = ({entry.drive for entry in usable_drives(one)} for one in (checked, now))
-        codes = {one.target_code(one.partitions[0].id) for one in (checked, now)}
-        if (before - left) & now.entries.keys() or len(codes) > 1:
+        counted_on = {entry.drive for entry in usable_drives(checked)}
+        usable = {entry.drive for entry in usable_drives(now)}
+        has_lost_drive = any(drive in now.entries for drive in counted_on - usable)
+        if has_lost_drive or now.target_code(0) != checked.target_code(0):
             raise OutdatedCheckError("another change of the store has begun meanwhile")
         return change(now)
 

@@ -32,11 +32,11 @@ def begin_code_change(layout: Layout, target: Code) -> Layout:
         WrongStepError: The store has this code, or is changing to it already.
     """
     change = layout.code_change
-    present = [layout.code_of(set_id) for set_id in layout.by_set]
-    if all(layout.target_code(set_id) == target for set_id in layout.by_set):
+    if layout.target_code(0) == target:
         verb = "has" if change is None else "is changing to"
         raise WrongStepError(f"the store {verb} the code {target} already: there is nothing to do")
-    former = dict.fromkeys((*present, *(change.former if change is not None else ())))
+    earlier = () if change is None else change.former
+    former = dict.fromkeys((layout.code, *earlier))
     return next_epoch(layout, code_change=CodeChange(target, tuple(former)))
 
 
@@ -45,7 +45,7 @@ def check_requested_code(layout: Layout, requested: str) -> None:
 
     Once the code has been changed, the setting of the first start may stay in the configuration, and has no effect.
     """
-    code = str(Code(layout.k, layout.m))
+    code = str(layout.code)
     if requested not in {"", code} and layout.code_since == 1 and layout.code_change is None:
         raise ConfigError(
             f"this store has the code {code}, not {requested}: omit --erasure, and change the code with "
@@ -57,14 +57,16 @@ def begin_recoding(layout: Layout) -> Layout:
     """Returns the next layout, in which new bodies get the new code. Raises WrongStepError if that is too early."""
     change = _require_step(layout, "widening")
     target = change.target
-    if any(one.resize is not None or one.width < target.n for one in layout.partitions):
+    if any(
+        partition.resize is not None or partition.width < target.n
+        for partition in layout.partitions
+    ):
         raise WrongStepError(f"not all data is spread over {target.n} drives yet")
     former = tuple(code for code in change.former if code != target)
     return next_epoch(
         layout,
         k=target.k,
         m=target.m,
-        partitions=tuple(replace(one, code=None) for one in layout.partitions),
         code_change=CodeChange(target, former, "recoding"),
         code_since=layout.epoch + 1,
     )
@@ -72,8 +74,10 @@ def begin_recoding(layout: Layout) -> Layout:
 
 def list_witnesses(layout: Layout) -> set[DriveId]:
     """Returns the drives whose states may still be chosen, and which must therefore all report."""
-    positions = (position for one in layout.representatives for position in one.positions)
-    return {ref.drive for one in positions for ref in (one.ref, one.partner) if ref is not None}
+    refs = (
+        ref for position in layout.distinct_positions for ref in (position.ref, position.partner)
+    )
+    return {ref.drive for ref in refs if ref is not None}
 
 
 def follow_reports(layout: Layout, is_recoded: Mapping[DriveId, bool]) -> Layout:
@@ -105,7 +109,8 @@ def end_narrowing(layout: Layout) -> Layout:
 
 def has_extra_positions(layout: Layout) -> bool:
     """Returns whether a partition has more positions than the code that the store is changing to has shards."""
-    return any(len(one.positions) > layout.target_code(one.id).n for one in layout.representatives)
+    n = layout.target_code(0).n
+    return any(len(partition.positions) > n for partition in layout.representatives)
 
 
 def _require_step(layout: Layout, *steps: str) -> CodeChange:

@@ -55,7 +55,9 @@ def set_drive_state(
             )
     if all(layout.entries[drive].state == state for drive in drives):
         raise WrongStepError(f"the drive is {state} already: there is nothing to do")
-    entries = (replace(one, state=state) if one.drive in drives else one for one in layout.drives)
+    entries = (
+        replace(entry, state=state) if entry.drive in drives else entry for entry in layout.drives
+    )
     return next_epoch(layout, drives=tuple(entries))
 
 
@@ -74,7 +76,9 @@ def replace_everywhere(
     step = partial(replacing, new=new.ref, accept_data_loss=accept_data_loss, force=force)
     positions = {target: step(layout, target) for target in find_positions(layout, old)}
     if positions:
-        changed = change_positions(layout, dict.fromkeys(positions, lambda _, at: positions[at]))
+        changed = change_positions(
+            layout, dict.fromkeys(positions, lambda _, target: positions[target])
+        )
     else:
         changed = next_epoch(layout)
     entries = dict(layout.entries) | {new.drive: new}
@@ -114,5 +118,7 @@ def is_taking_over(layout: Layout, old: DriveId, new: DriveId) -> bool:
 
 def usable_drives(layout: Layout) -> list[DriveEntry]:
     """Returns the listed drives that may keep and receive data."""
-    leaving = {one.node for one in layout.nodes if one.state == "draining"}
-    return [one for one in layout.drives if one.state == "active" and one.node not in leaving]
+    leaving = {member.node for member in layout.nodes if member.state == "draining"}
+    return [
+        entry for entry in layout.drives if entry.state == "active" and entry.node not in leaving
+    ]

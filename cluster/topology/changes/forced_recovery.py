@@ -27,7 +27,7 @@ _EPOCH_GAP = 1_000_000
 
 
 class QuorumExistsError(LayoutRefusedError):
-    """Every set has its write quorum, and no layout change is stalled, so nothing needs to be forced."""
+    """Every partition has its write quorum, and no layout change is stalled, so nothing needs to be forced."""
 
 
 class Survivors(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,7 +74,7 @@ def plan_recovery(
     layout's history.
 
     Raises:
-        QuorumExistsError: Every set still has its write quorum, and no layout change is stalled.
+        QuorumExistsError: Every partition still has its write quorum, and no layout change is stalled.
         LayoutRefusedError: The recovery is unnecessary for another reason, or impossible.
     """
     stalled = _find_stalled(layout, survivors)
@@ -92,9 +92,9 @@ def plan_recovery(
     forced = replace(
         _force_system_set(layout, survivors),
         epoch=epoch,
-        # The lost nodes may have started to use a set without the survivors' knowledge.
         partitions=tuple(
-            _force_partition(layout, one, survivors, recovery, stalled) for one in layout.partitions
+            _force_partition(layout, partition, survivors, recovery, stalled)
+            for partition in layout.partitions
         ),
         recovery=recovery,
     )
@@ -117,7 +117,7 @@ def resume_gc(layout: Layout) -> Layout:
 
 
 def _partition_ids(layout: Layout) -> list[PartitionId]:
-    return [SYSTEM, *(one.id for one in layout.partitions)]
+    return [SYSTEM, *(partition.id for partition in layout.partitions)]
 
 
 def _can_read(layout: Layout, partition: PartitionId, survivors: Survivors) -> bool:
@@ -132,36 +132,44 @@ def _can_write(layout: Layout, partition: PartitionId, survivors: Survivors) -> 
 
 
 def _find_risk(layout: Layout, partition: PartitionId, survivors: Survivors) -> Risk:
-    """Returns what a set may lose. Any intact read quorum without lost ranges holds every acknowledged value."""
+    """Returns what a partition may lose. An intact read quorum without lost ranges has all acknowledged values."""
     undamaged = replace(survivors, drives=survivors.drives - survivors.damaged)
     if not _can_read(layout, partition, undamaged):
         return Risk.WRITES
-    return (
-        Risk.DELETIONS if voters_of(layout, partition).bitmap(survivors.rolled_back) else Risk.NONE
-    )
+    if voters_of(layout, partition).bitmap(survivors.rolled_back):
+        return Risk.DELETIONS
+    return Risk.NONE
 
 
 def _find_stalled(layout: Layout, survivors: Survivors) -> list[PartitionId]:
-    """Returns the sets whose changes would stay stalled even if the surviving nodes replaced their dead drives."""
+    """Returns the partitions whose changes would stay stalled even if the surviving nodes replaced their dead drives."""
     replaceable = {
-        p.drive for one in layout.partitions for p in one.positions if p.node in survivors.nodes
+        position.drive for position in layout.distinct_positions if position.node in survivors.nodes
     }
     gone = survivors.dropped | (replaceable - survivors.intact)
     return find_stalled_partitions(layout, survivors.intact, gone)
 
 
 def _refuse_needless(layout: Layout, survivors: Survivors) -> None:
-    # A set that has lost all its drives in an earlier recovery only needs new ones.
-    empty = {one.id for one in layout.partitions if one.lost == len(one.positions)}
+    # A partition that has lost all its drives in an earlier recovery only needs new ones.
+    empty = {
+        partition.id
+        for partition in layout.partitions
+        if partition.lost == len(partition.positions)
+    }
     stuck = [
-        s for s in _partition_ids(layout) if s not in empty and not _can_write(layout, s, survivors)
+        partition
+        for partition in _partition_ids(layout)
+        if partition not in empty and not _can_write(layout, partition, survivors)
     ]
     if not stuck:
         raise QuorumExistsError(
             "no write quorum is lost, so nothing needs to be forced. `storectl drive replace` replaces a dead "
             "drive, and `storectl node retire` a dead node"
         )
-    if SYSTEM not in stuck and all(_is_replaceable(layout, one, survivors) for one in stuck):
+    if SYSTEM not in stuck and all(
+        _is_replaceable(layout, partition, survivors) for partition in stuck
+    ):
         raise LayoutRefusedError(
             "the store can be made writable without force: replace all its dead drives with `storectl drive replace` "
             "on their nodes"
@@ -169,16 +177,18 @@ def _refuse_needless(layout: Layout, survivors: Survivors) -> None:
 
 
 def _is_replaceable(layout: Layout, partition: PartitionId, survivors: Survivors) -> bool:
-    """Returns whether ordinary drive replacements could restore the set's write quorum.
+    """Returns whether ordinary drive replacements could restore the partition's write quorum.
 
     The new drives must be able to pass the activation rule, which requires the nodes of the old drives to release them.
-    A rolled-back drive is not replaced in such a set, because its index may hold small shards that objects still need.
+    A rolled-back drive is not replaced there, because its index may hold small shards that objects still need.
     """
-    found = layout.partition(partition)
-    refs = [ref for p in found.positions for ref in (p.ref, p.previous) if ref is not None]
+    stuck = layout.partition(partition)
+    if stuck.is_recovering or stuck.has_joint_quorum:
+        return False
+    refs = [position.ref for position in stuck.positions]
+    refs += [position.previous for position in stuck.positions if position.previous is not None]
     return (
-        not (found.is_recovering or found.has_joint_quorum)
-        and _can_read(layout, partition, survivors)
+        _can_read(layout, partition, survivors)
         and all(ref.node in survivors.nodes for ref in refs)
         and survivors.rolled_back.isdisjoint(ref.drive for ref in refs)
     )
@@ -191,14 +201,11 @@ def _force_partition(
     recovery: Recovery,
     stalled: Collection[int],
 ) -> Partition:
-    """Abandons the dead drives of a set. A set that has lost nothing and is not `stalled` keeps its quorums."""
+    """Abandons the dead drives of a partition. If it has lost nothing and is not `stalled`, it keeps its quorums."""
     is_working = partition.id not in stalled and _can_write(layout, partition.id, survivors)
     partition = _end_resize(partition)
-    ended = tuple(_end_handover(one, survivors, recovery) for one in partition.positions)
-    is_whole = is_working and all(
-        p.drive in survivors.intact and (p.voting or p.previous == survivors.keep(p.previous))
-        for p in ended
-    )
+    ended = tuple(_end_handover(position, survivors, recovery) for position in partition.positions)
+    is_whole = is_working and all(_has_survived(position, survivors) for position in ended)
 
     def force(old: Position) -> Position:
         kept = replace(
@@ -212,6 +219,15 @@ def _force_partition(
         return replace(kept, recovery="lost")
 
     return replace(partition, positions=tuple(map(force, ended)))
+
+
+def _has_survived(position: Position, survivors: Survivors) -> bool:
+    """Returns whether a position's drive is intact, and a rebuild there still has the drive that voted before."""
+    if position.drive not in survivors.intact:
+        return False
+    return (
+        position.voting or position.previous is None or position.previous.drive in survivors.drives
+    )
 
 
 def _end_resize(partition: Partition) -> Partition:
@@ -246,7 +262,7 @@ def _force_system_set(layout: Layout, survivors: Survivors) -> Layout:
     if layout.system_set != SYSTEM and (
         not layout.system_next or _can_read(layout, SYSTEM, survivors)
     ):
-        return settled  # every accept needed that erasure set, so its quorums apply
+        return settled  # every accept needed that partition, so its quorums apply
     if layout.system_set == SYSTEM and all(ref.drive in survivors.intact for ref in everyone):
         return layout
     left = tuple(ref for ref in everyone if ref.drive in survivors.drives)

@@ -98,13 +98,17 @@ def finished(
     if new.handover != "switched" or new.previous is None or epoch < new.handover_since:
         raise WrongStepError(f"reads do not use the new drive at {target} yet")
     positions = layout.partition(target.partition).positions
-    others = [floors[one.drive] for one in positions if one is not new and one.drive in floors]
+    others = [
+        floors[position.drive]
+        for position in positions
+        if position is not new and position.drive in floors
+    ]
     if new.previous.drive in floors:
         floor_ms = floors[new.previous.drive]
     elif len(others) >= Quorum(len(positions)).accept:
         floor_ms = max(others)
-    elif new.previous.drive in gone and all(one.drive in floors for one in positions):
-        floor_ms = max(floors[one.drive] for one in positions)
+    elif new.previous.drive in gone and all(position.drive in floors for position in positions):
+        floor_ms = max(floors[position.drive] for position in positions)
     else:
         raise NotAdoptedError(f"too few of the drives that held {target} respond: {STALL_REMEDY}")
     return replace(new, handover="", handover_since=0, floor_ms=max(floor_ms, 1))

@@ -7,13 +7,14 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.layout.document import Layout, LayoutChange, describe_partition
-from cluster.layout.members import NodeEntry
+from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.layout.names import node_names
 from cluster.layout.partitions import SYSTEM, Partition, Position
 from cluster.layout.validation import MAX_HISTORY
 
 _MAX_TEXT = 500
 _NAMED = 6  # drives; more are only counted
+_DRIVE_STATES = {"active": "returned to use", "retiring": "began to retire", "failed": "failed"}
 
 
 class LayoutAdopted(msgspec.Struct, frozen=True):
@@ -39,9 +40,11 @@ def describe_change(old: Layout, new: Layout) -> str:
         for describe in (
             _describe_recovery,
             _describe_nodes,
+            _describe_store,
             _describe_drives,
             _describe_code,
-            _describe_sets,
+            _describe_resizes,
+            _describe_partitions,
             _describe_system_set,
         )
         for text in describe(old, new)
@@ -53,7 +56,9 @@ def _describe_recovery(old: Layout, new: Layout) -> Iterator[str]:
         yield "forced recovery"
         names = node_names(new.nodes)
         yield from (
-            f"node {names[n]} was excluded" for n in new.given_up_nodes if n not in old.excluded
+            f"node {names[node]} was excluded"
+            for node in new.given_up_nodes
+            if node not in old.excluded
         )
     elif old.is_gc_paused and not new.is_gc_paused:
         yield "garbage collection was resumed"
@@ -74,6 +79,9 @@ def _describe_nodes(old: Layout, new: Layout) -> Iterator[str]:
     if new.revoked_secrets != old.revoked_secrets and not revoked:
         yield "a cluster secret was revoked"
     yield from (f"node {old_names[node]} was removed" for node in before if node not in after)
+
+
+def _describe_store(old: Layout, new: Layout) -> Iterator[str]:
     if new.feature_level != old.feature_level:
         yield "an upgrade was finished"
     if new.import_stage != old.import_stage:
@@ -83,6 +91,12 @@ def _describe_nodes(old: Layout, new: Layout) -> Iterator[str]:
 
 
 def _describe_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
+    yield from _describe_identity(old, new)
+    yield from _describe_failure_domains(old, new)
+    yield from _describe_operation(old, new)
+
+
+def _describe_identity(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
     if new.name != old.name:
         yield f"was renamed to {new.name}"
     if new.address != old.address:
@@ -91,10 +105,16 @@ def _describe_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
         yield "has a new key"
     elif new.authority != old.authority:
         yield "has a new certificate authority"
+
+
+def _describe_failure_domains(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
     if new.machine != old.machine:
         yield f"is on machine {new.machine}" if new.machine else "is on a machine of its own"
     if new.zone != old.zone:
         yield f"is in zone {new.zone}" if new.zone else "is in no zone"
+
+
+def _describe_operation(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
     if (new.version, new.supported_level) != (old.version, old.supported_level):
         yield f"runs storectl {new.version}"
     if new.in_maintenance != old.in_maintenance:
@@ -110,27 +130,26 @@ def _describe_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
 def _describe_drives(old: Layout, new: Layout) -> Iterator[str]:
     changes: dict[str, list[str]] = {}
     for drive in old.entries.keys() | new.entries.keys():
-        before = old.entries.get(drive)
-        now = new.entries.get(drive)
-        if now is None or before is None:
-            change = "left" if now is None else "joined"
-        elif now.state != before.state:
-            change = {"active": "returned to use", "retiring": "began to retire"}.get(
-                now.state, "failed"
-            )
-        elif now.index_disk != before.index_disk:
-            change = "got another disk for the index"
-        else:
-            change = "changed in size" if now != before else ""
-        changes.setdefault(change, []).append(drive.hex()[:8])
-    for change, drives in sorted(changes.items()):
+        change = _describe_drive(old.entries.get(drive), new.entries.get(drive))
         if change:
-            named = (
-                f"drive {', '.join(sorted(drives))}"
-                if len(drives) <= _NAMED
-                else f"{len(drives)} drives"
-            )
-            yield f"{named} {change}"
+            changes.setdefault(change, []).append(drive.hex()[:8])
+    for change, drives in sorted(changes.items()):
+        if len(drives) <= _NAMED:
+            yield f"drive {', '.join(sorted(drives))} {change}"
+        else:
+            yield f"{len(drives)} drives {change}"
+
+
+def _describe_drive(old: DriveEntry | None, new: DriveEntry | None) -> str:
+    if new is None:
+        return "left"
+    if old is None:
+        return "joined"
+    if new.state != old.state:
+        return _DRIVE_STATES[new.state]
+    if new.index_disk != old.index_disk:
+        return "got another disk for the index"
+    return "changed in size" if new != old else ""
 
 
 def _describe_code(old: Layout, new: Layout) -> Iterator[str]:
@@ -147,10 +166,13 @@ def _describe_code(old: Layout, new: Layout) -> Iterator[str]:
             yield "the drives verify that all objects are recoded"
         elif before.step == "verifying":
             yield "all objects are recoded" if change.step == "narrowing" else "recoding goes on"
+
+
+def _describe_resizes(old: Layout, new: Layout) -> Iterator[str]:
     resized = Counter(
-        _describe_resize(one)
-        for one in new.partitions
-        if one.id in old.by_id and one.resize != old.by_id[one.id].resize
+        _describe_resize(partition)
+        for partition in new.partitions
+        if partition.id in old.by_id and partition.resize != old.by_id[partition.id].resize
     )
     yield from (f"{_count(count, 'partition')} {text}" for text, count in resized.items())
 
@@ -166,8 +188,8 @@ def _count(count: int, noun: str) -> str:
     return f"one {noun}" if count == 1 else f"each of {count} {noun}s"
 
 
-def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
-    if new.masks != old.masks:
+def _describe_partitions(old: Layout, new: Layout) -> Iterator[str]:
+    if new.mask != old.mask:
         yield f"the data was split into {len(new.partitions)} partitions"
     names = node_names(new.nodes)
     changes = Counter[str]()
@@ -175,7 +197,7 @@ def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
         former = old.partitions[partition.index % len(old.partitions)]
         for before, now in zip(former.positions, partition.positions, strict=False):
             if now != before:
-                changes[_describe_position(before, now, names.get(now.node, str(now.node)))] += 1
+                changes[_describe_position(before, now, names[now.node])] += 1
     for text, count in changes.items():
         yield f"{_count(count, 'partition replica')} {text}"
 

@@ -10,9 +10,7 @@ from cluster.layout.document import Layout
 from cluster.layout.levels import FeatureLevelError
 from cluster.layout.members import EXCLUDED, REMOVED, NodeEntry
 from cluster.layout.names import name_of
-from cluster.topology.changes.positions import (
-    next_epoch,
-)
+from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import (
     DriveInUseError,
     NotInLayoutError,
@@ -120,15 +118,7 @@ def raise_feature_level(layout: Layout, level: int, without: Collection[NodeId] 
                 f"node {name_of(layout, entry.node)} runs storectl {entry.version}, which does not support feature "
                 f"level {level}: upgrade that node first"
             )
-    # No node can take a set into use any more. The drives of the unused ones are listed like any new drives.
-    unused = [one.set_id for one in layout.partitions if not one.is_used]
-    return next_epoch(
-        layout,
-        feature_level=level,
-        partitions=tuple(one for one in layout.partitions if one.is_used),
-        pools=(),
-        last_removed_set=max([layout.last_removed_set, *unused]),
-    )
+    return next_epoch(layout, feature_level=level)
 
 
 def remove_node(layout: Layout, node: NodeId) -> Layout:

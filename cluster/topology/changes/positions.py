@@ -114,8 +114,8 @@ def replacing(
 ) -> Position:
     """Gives the position of a dead drive, which may itself have been rebuilding, to a new drive that rebuilds.
 
-    This needs Qr other voting drives to copy rows from, or Qw if the set holds the system registers. Several positions
-    may rebuild at once.
+    This needs Qr other voting drives to copy rows from, or Qw if the partition holds the system registers. Several
+    positions may rebuild at once.
 
     If the system registers, a handover or a resize are in the way, the new drive is only designated as the successor,
     and takes over afterwards.
@@ -124,10 +124,8 @@ def replacing(
     old = position_at(layout, target)
     if old.handover == "copying":
         return replace(old, learner=new, handover="", handover_since=0)
-    if (
-        holds_system_registers(layout, target)
-        or layout.partition(target.partition).has_joint_quorum
-    ):
+    has_joint_quorum = layout.partition(target.partition).has_joint_quorum
+    if has_joint_quorum or holds_system_registers(layout, target):
         return replace(old, learner=new)
     return rebuilding_position(layout, old, new)
 
@@ -144,12 +142,13 @@ def _check_replacement(
     layout: Layout, target: PositionRef, new: DriveRef, *, accept_data_loss: bool, force: bool
 ) -> None:
     others = _others(layout, target)
-    if new != find_fallback(position_at(layout, target)):
+    old = position_at(layout, target)
+    if new != find_fallback(old):
         refuse_member(layout, target, new)
-    elif not position_at(layout, target).voting:
+    elif not old.voting:
         _require_other_voters(layout, target)
     _require_spread(layout, target, new, force=force)
-    if position_at(layout, target).recovery:
+    if old.recovery:
         return  # the loss of this position was accepted with the forced recovery
     if layout.partition(target.partition).is_recovering:
         raise ChangeInFlightError(
@@ -165,7 +164,7 @@ def _check_replacement(
         "wait until a rebuilding drive votes, or put another drive back first. If they are lost for good, the "
         "last resort is `storectl cluster recover`"
     )
-    require_voters(sum(p.voting for p in others), needed, instead)
+    require_voters(sum(other.voting for other in others), needed, instead)
     if not accept_data_loss:
         _require_shards(layout, target)
 
@@ -185,8 +184,11 @@ def _require_shards(layout: Layout, target: PositionRef) -> None:
     """Raises DataLossError if some bodies could not be decoded without this position."""
     partition = layout.partition(target.partition)
     for code in layout.stored_codes(partition):
-        others = (p for at, p in enumerate(partition.positions[: code.n]) if at != target.position)
-        complete = sum(p.data_complete or p.was_handed_over for p in others)
+        complete = sum(
+            position.data_complete or position.was_handed_over
+            for number, position in enumerate(partition.positions[: code.n])
+            if number != target.position
+        )
         if complete < code.k:
             raise DataLossError(
                 f"some objects would have {complete} complete drives, and their code needs {code.k}: data "
@@ -241,7 +243,8 @@ def activated(layout: Layout, target: PositionRef, evidence: Evidence) -> Positi
         require_refilled(partition, target.position, evidence.synced, evidence.epochs)
         return replace(old, voting=True, vote_since=layout.epoch + 1, recovery="", floor_ms=0)
     quorum = _quorum_of(layout, target)
-    sources = {p.drive for p in _others(layout, target) if p.voting}
+    other_voters = {other.drive for other in _others(layout, target) if other.voting}
+    sources = set(other_voters)
     if old.previous is not None:
         sources.add(old.previous.drive)
     synced = [
@@ -249,6 +252,7 @@ def activated(layout: Layout, target: PositionRef, evidence: Evidence) -> Positi
         for drive in sources.intersection(evidence.synced.get(old.drive, ()))
         if evidence.epochs.get(drive, 0) >= old.since
     ]
+    # The three conditions are those in the docstring of this module. First, the rows.
     if len(synced) < quorum.read:
         raise NotSyncedError(
             f"{target} has copied the metadata of {len(synced)} other drives, and needs those of {quorum.read}: "
@@ -256,12 +260,14 @@ def activated(layout: Layout, target: PositionRef, evidence: Evidence) -> Positi
         )
     voted = _voters_before(layout, target)
     fenced = voted.intersection(synced)
-    others = {p.drive for p in _others(layout, target) if p.voting}
-    if len(fenced) < quorum.accept and not (voted | others) - set(synced) <= set(evidence.gone):
+    # Then the ceilings. Fewer do if all other drives are gone, since none is left to accept an old proposal.
+    not_copied = (voted | other_voters).difference(synced)
+    if len(fenced) < quorum.accept and not not_copied.issubset(evidence.gone):
         raise NotSyncedError(
             f"{target} has the ceilings of {len(fenced)} of the drives that voted with the previous one, and needs "
             f"those of {quorum.accept}, or of all that are not gone: {STALL_REMEDY}"
         )
+    # Last, the epoch.
     hold = sum(evidence.holds(drive, old.vote_since) for drive in voted)
     if hold < quorum.accept:
         raise NotAdoptedError(
@@ -278,12 +284,10 @@ def completed(layout: Layout, target: PositionRef) -> Position:
         WrongStepError: The position does not vote yet, or is already complete.
     """
     old = position_at(layout, target)
-    if not old.voting or old.data_complete:
-        raise WrongStepError(
-            f"{target} is complete: there is nothing to do"
-            if old.voting
-            else f"{target} is rebuilding: wait until it votes"
-        )
+    if not old.voting:
+        raise WrongStepError(f"{target} is rebuilding: wait until it votes")
+    if old.data_complete:
+        raise WrongStepError(f"{target} is complete: there is nothing to do")
     if old.handover:
         raise WrongStepError(f"{target} is still being handed over: wait until that has ended")
     return replace(old, data_complete=True, previous=None, floor_ms=0)
@@ -307,21 +311,27 @@ def _voters_before(layout: Layout, target: PositionRef) -> set[DriveId]:
 
 def placed_drives(layout: Layout) -> set[DriveId]:
     """Returns the drives that hold data, including predecessors whose successors are not yet complete."""
-    positions = [position for partition in layout.partitions for position in partition.positions]
-    refs = [ref for p in positions for ref in (p.ref, p.previous, p.partner) if ref is not None]
+    refs: list[DriveRef | None] = []
+    for position in layout.distinct_positions:
+        refs += (position.ref, position.previous, position.partner)
     refs += (*layout.system, *layout.system_next, *layout.system_previous)
-    return {ref.drive for ref in refs}
+    return {ref.drive for ref in refs if ref is not None}
 
 
 def find_positions(layout: Layout, drive: DriveId) -> list[PositionRef]:
     """Returns the positions that a drive holds."""
-    places = layout.positions_of(drive)
-    return [PositionRef(one.id, at) for one, at in places if one.positions[at].drive == drive]
+    return [
+        PositionRef(partition.id, number)
+        for partition, number in layout.positions_of(drive)
+        if partition.positions[number].drive == drive
+    ]
 
 
 def list_moving(layout: Layout) -> Iterator[tuple[PositionRef, Position]]:
     """Yields the positions that are moving. It costs nothing if there are none."""
-    for partition in layout.partitions if layout.has_moves else ():
+    if not layout.has_moves:
+        return
+    for partition in layout.partitions:
         for number, position in enumerate(partition.positions):
             if position.is_moving:
                 yield PositionRef(partition.id, number), position
@@ -340,9 +350,9 @@ def _quorum_of(layout: Layout, target: PositionRef) -> Quorum:
 
 
 def _others(layout: Layout, target: PositionRef) -> list[Position]:
-    position_at(layout, target)  # raises if the set was removed
+    position_at(layout, target)  # raises if there is no such position
     positions = layout.partition(target.partition).positions
-    return [p for number, p in enumerate(positions) if number != target.position]
+    return [other for number, other in enumerate(positions) if number != target.position]
 
 
 def require_voters(remain: int, needed: int, instead: str) -> None:
@@ -358,23 +368,21 @@ def refuse_member(layout: Layout, target: PositionRef, new: DriveRef) -> None:
     if layout.nodes and all(new.node != node.node for node in layout.nodes):
         raise NotInLayoutError(f"node {new.node} is not a member: let it join first")
     positions = layout.partition(target.partition).positions
-    if any(new in {one.ref, one.previous, one.partner} for one in positions):
+    if any(new in {position.ref, position.previous, position.partner} for position in positions):
         raise DriveInUseError(
             f"drive {new.drive.hex()} has shards of the same objects: use another one"
         )
 
 
 def exceeds_machine_limit(layout: Layout, target: PositionRef, node: NodeId) -> bool:
-    """Returns whether the position would move to another machine, which then has more than m of the set's drives."""
+    """Returns whether the position would move to another machine, which then has more than m of its erasure set."""
     machines = layout.machines
     is_elsewhere = machines[node] != machines[position_at(layout, target).node]
-    return (
-        is_elsewhere and _count_on_machine(layout, target, node) > layout.code_of(target.set_id).m
-    )
+    return is_elsewhere and _count_on_machine(layout, target, node) > layout.m
 
 
 def _count_on_machine(layout: Layout, target: PositionRef, node: NodeId) -> int:
-    """Returns how many of the set's drives the node's machine would have after this move and all pending ones."""
+    """Returns how many drives of the erasure set the node's machine has after this move and all pending ones."""
     machines = layout.machines
     others = [(other.learner or other).node for other in _others(layout, target)]
     return 1 + sum(machines[other] == machines[node] for other in others)
@@ -383,14 +391,14 @@ def _count_on_machine(layout: Layout, target: PositionRef, node: NodeId) -> int:
 def _require_spread(layout: Layout, target: PositionRef, new: DriveRef, *, force: bool) -> None:
     if not force and exceeds_machine_limit(layout, target, new.node):
         suitable = [
-            name_of(layout, n.node)
-            for n in layout.nodes
-            if not exceeds_machine_limit(layout, target, n.node)
+            name_of(layout, entry.node)
+            for entry in layout.nodes
+            if not exceeds_machine_limit(layout, target, entry.node)
         ]
         choices = f"use a drive of node {' or '.join(suitable[:3])}" if suitable else "add a node"
         raise TooManyPositionsError(
             f"some objects would have {_count_on_machine(layout, target, new.node)} drives on the machine of "
-            f"node {name_of(layout, new.node)}, and survive the loss of {layout.code_of(target.set_id).m}: "
+            f"node {name_of(layout, new.node)}, and survive the loss of {layout.m}: "
             f"{choices}, or force it"
         )
 

@@ -19,12 +19,12 @@ def refill_sources(partition: Partition, number: int) -> tuple[list[DriveRef], i
     Any Qr voting drives suffice. If there are fewer, a row may exist on only one drive, so all remaining drives are
     needed.
     """
-    others = [one for at, one in enumerate(partition.positions) if at != number]
-    voters = [p.ref for p in others if p.voting]
+    others = [other for index, other in enumerate(partition.positions) if index != number]
+    voters = [other.ref for other in others if other.voting]
     needed = Quorum(len(partition.positions)).read
     if len(voters) >= needed:
         return voters, needed
-    everyone = [p.ref for p in others if p.recovery != "lost"]
+    everyone = [other.ref for other in others if other.recovery != "lost"]
     return everyone, len(everyone)
 
 

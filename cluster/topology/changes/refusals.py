@@ -13,7 +13,7 @@ class LayoutRefusedError(ConfigError):
 
 
 class NotInLayoutError(LayoutRefusedError):
-    """The layout has no such set, position or node."""
+    """The layout has no such partition, position or node."""
 
 
 class DriveInUseError(LayoutRefusedError):
@@ -29,7 +29,7 @@ class WrongStepError(LayoutRefusedError):
 
 
 class TooFewRemainError(LayoutRefusedError):
-    """Too few voting drives of the set would remain."""
+    """Too few voting drives of a partition would remain."""
 
 
 class TooManyPositionsError(LayoutRefusedError):
@@ -37,7 +37,7 @@ class TooManyPositionsError(LayoutRefusedError):
 
 
 class DataLossError(LayoutRefusedError):
-    """Fewer than k complete positions of the set would remain."""
+    """Fewer than k complete positions of a partition would remain."""
 
 
 class NotSyncedError(LayoutRefusedError):
@@ -53,4 +53,4 @@ class SystemMemberError(LayoutRefusedError):
 
 
 class StillInUseError(LayoutRefusedError):
-    """The node or set cannot be removed, because it is still in use."""
+    """The node cannot be removed, because it is still in use."""

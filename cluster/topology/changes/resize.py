@@ -55,8 +55,11 @@ def find_sources(partition: Partition, number: int) -> tuple[list[DriveRef], int
     """Returns the drives from which a receiver copies, and of how many it needs all rows. It may count itself."""
     assert partition.resize is not None
     old = partition.positions[: partition.resize.old]
-    sources = [one.ref for at, one in enumerate(old) if at != number]
-    return sources, Quorum(len(old)).read - (number < len(old))
+    sources = [other.ref for index, other in enumerate(old) if index != number]
+    needed = Quorum(len(old)).read
+    if number < len(old):
+        needed -= 1  # it has its own rows
+    return sources, needed
 
 
 def copied(
@@ -93,7 +96,7 @@ def as_before(partition: Partition) -> Partition:
 
 def ended(partition: Partition, count: int) -> Partition:
     """Returns a partition without its resize, and with its first `count` positions."""
-    kept = (replace(one, has_copied=False) for one in partition.positions[:count])
+    kept = (replace(position, has_copied=False) for position in partition.positions[:count])
     return replace(partition, positions=tuple(kept), resize=None)
 
 
@@ -109,7 +112,7 @@ def finish_resizes(
     floor_ms = layout.floor_ms
     for partition in layout.partitions:
         resize = partition.resize
-        refs = [one.ref for one in partition.positions]
+        refs = [position.ref for position in partition.positions]
         if resize is not None and 0 < resize.switched_since <= epoch:
             with suppress(NotAdoptedError):
                 old = refs[: resize.old]

@@ -58,7 +58,7 @@ def revoke_nodes(
 
 
 def _describe_loss(layout: Layout, leaving: set[DriveId], absent: set[DriveId]) -> str:
-    for partition in (SYSTEM, *(one.id for one in layout.representatives)):
+    for partition in (SYSTEM, *(partition.id for partition in layout.representatives)):
         voters = voters_of(layout, partition)
         gone = voters.bitmap(leaving | absent)
         electorate = voters.electorate

@@ -1,8 +1,8 @@
 """Finds the layout changes that cannot end with the drives that respond, however long they copy rows.
 
 The last step of a change needs answers from a quorum of the drives that voted when it began. If too many of those are
-lost, the change can stall although every set has its write quorum. Only a forced recovery ends it then, because only
-that makes sure that the lost nodes never vote again.
+lost, the change can stall although every partition has its write quorum. Only a forced recovery ends it then, because
+only that makes sure that the lost nodes never vote again.
 """
 
 from collections.abc import Callable, Collection
@@ -30,9 +30,9 @@ def find_stalled_partitions(
         floors=dict.fromkeys(answering, 0),
     )
     steps: list[tuple[PartitionId, Callable[[], object]]] = [
-        (one.id, partial(activated, layout, PositionRef(one.id, number), best))
-        for one in layout.partitions
-        for number, position in enumerate(one.positions)
+        (partition.id, partial(activated, layout, PositionRef(partition.id, number), best))
+        for partition in layout.partitions
+        for number, position in enumerate(partition.positions)
         if not (position.voting or position.recovery) and position.drive in answering
     ]
     if layout.system_previous:

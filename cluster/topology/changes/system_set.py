@@ -52,18 +52,13 @@ def choose_system_drives(
     """
     if size not in SYSTEM_SIZES:
         raise NotInLayoutError(f"the configuration cannot be on {size} drives: choose 1, 3, 5 or 7")
-    present = layout.system_drives
-    draining = {node.node for node in layout.nodes if node.state == "draining"}
-    voters = [
-        p.ref
-        for s in layout.partitions
-        for p in s.positions
-        if p.voting and p.data_complete and p.learner is None and p.node not in draining
-    ]
-    if layout.drives:
-        voters = [entry.ref for entry in usable_drives(layout)]
+    eligible = _list_eligible(layout)
     # Current members first, then the others in order of position, which alternates between machines.
-    wanted = [s for s in dict.fromkeys((*present, *voters)) if s.drive not in avoid and s in voters]
+    wanted = [
+        ref
+        for ref in dict.fromkeys((*layout.system_drives, *eligible))
+        if ref.drive not in avoid and ref in eligible
+    ]
     if len(wanted) < size:
         raise NotInLayoutError(
             f"{size} system drives were requested, but only {len(wanted)} are eligible: choose a smaller size"
@@ -75,20 +70,31 @@ def choose_system_drives(
     zones = layout.zones or machines
     disks = layout.index_disks
     on_disk = Counter[int | DriveId]()
+
+    def count_neighbors(ref: DriveRef) -> tuple[int, int, int]:
+        disk = disks.get(ref.drive, ref.drive)
+        return in_zone[zones[ref.node]], on_machine[machines[ref.node]], on_disk[disk]
+
     while len(chosen) < size:
-        ref = min(
-            (s for s in wanted if s not in chosen),
-            key=lambda s: (
-                in_zone[zones[s.node]],
-                on_machine[machines[s.node]],
-                on_disk[disks.get(s.drive, s.drive)],
-            ),
-        )
+        ref = min((ref for ref in wanted if ref not in chosen), key=count_neighbors)
         chosen.append(ref)
         on_disk[disks.get(ref.drive, ref.drive)] += 1
         on_machine[machines[ref.node]] += 1
         in_zone[zones[ref.node]] += 1
     return tuple(chosen)
+
+
+def _list_eligible(layout: Layout) -> list[DriveRef]:
+    """Returns the usable drives or, until the drives of a new store are listed, the complete voters that will stay."""
+    if layout.drives:
+        return [entry.ref for entry in usable_drives(layout)]
+    draining = {entry.node for entry in layout.nodes if entry.state == "draining"}
+    return [
+        position.ref
+        for position in layout.distinct_positions
+        if position.voting and position.data_complete
+        if position.learner is None and position.node not in draining
+    ]
 
 
 def begin_system_change(layout: Layout, size: int, *, avoid: Collection[DriveId] = ()) -> Layout:

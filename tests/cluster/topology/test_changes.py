@@ -46,7 +46,7 @@ NEW, OTHER, MORE = drive_ref(1, 7), drive_ref(2, 7), drive_ref(3, 7)
 
 
 def at(layout, place):
-    return layout.partitions[place.set_id].positions[place.position]
+    return layout.partition(place.partition).positions[place.position]
 
 
 def evidence(layout, new, sources, *, hold=(), epoch=None, gone=()):

@@ -37,7 +37,9 @@ def test_the_tolerance_follows_from_the_reports_of_the_drives(some, reads, write
     counts = remaining_tolerance(LAYOUT, drives(**some), can_read=True, can_write=writes >= 0)
     assert (counts.read_drives, counts.write_drives) == (reads, writes)
     assert (
-        remaining_tolerance(LAYOUT, drives(**some), can_read=True, can_write=writes >= 0, set_id=0)
+        remaining_tolerance(
+            LAYOUT, drives(**some), can_read=True, can_write=writes >= 0, objects_only=True
+        )
         == counts
     )
 

@@ -52,22 +52,22 @@ def worst(things, holds):
 def layouts(draw):
     k = draw(st.integers(1, 4))
     m = draw(st.integers(0, min(k, 2)))
-    sets, numbers = [], iter(range(1000))
+    partitions, numbers = [], iter(range(1000))
     nodes = draw(st.integers(1, 5))
-    for set_id in range(draw(st.integers(1, 2))):
+    for index in range(draw(st.integers(1, 2))):
         positions = []
         for _ in range(k + m):
             voting = draw(st.sampled_from([True, True, True, False]))
             complete = draw(st.sampled_from([True, True, True, False]))
             node = NodeId(draw(st.integers(1, nodes)))
             positions.append(Position(drive(next(numbers)), node, voting, complete))
-        sets.append(Partition(set_id, tuple(positions)))
-    refs = [p.ref for s in sets for p in s.positions]
+        partitions.append(Partition(0, tuple(positions), index=index))
+    refs = [p.ref for s in partitions for p in s.positions]
     layout = Layout(
         epoch=1,
         cluster=CLUSTER,
         nodes=(),
-        partitions=tuple(sets),
+        partitions=tuple(partitions),
         system_set=0,
         k=k,
         m=m,
@@ -117,7 +117,7 @@ def test_the_computed_tolerance_is_the_brute_force_one(layout, data):
         write_nodes=nodes(can_write),
     )
     if len(layout.partitions) == 1 and layout.system_set == 0 and not layout.system_next:
-        assert tolerates(layout, down, set_id=0) == tolerates(layout, down)
+        assert tolerates(layout, down, objects_only=True) == tolerates(layout, down)
 
 
 @pytest.mark.parametrize(
