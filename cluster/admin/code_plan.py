@@ -75,7 +75,7 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
         before=describe_present(inventory),
         on_the_way=describe_outlook(layout, disks, on_the_way, meanwhile),
         after=describe_outlook(layout, disks, after, then),
-        rewritten_bytes=sum(inventory.set_bytes.values()),
+        rewritten_bytes=inventory.object_bytes,
         new_drives=len(layout.drives) - len(inventory.layout.drives),
     )
 
@@ -121,8 +121,8 @@ def _count_user_bytes(inventory: Inventory, target: Code) -> float:
     layout = inventory.layout
     total = 0.0
     for partition in layout.partitions:
-        size = inventory.set_bytes.get(partition.set_id, 0) / (1 << partition.bits)
-        records = inventory.position_bytes(partition) - size / layout.code_of(partition.id).k
+        size = inventory.object_bytes / len(layout.partitions)
+        records = inventory.position_bytes(partition) - size / layout.k
         total += size + max(0.0, records) * target.k
     return total
 

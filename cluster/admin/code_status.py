@@ -61,7 +61,7 @@ def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: Recoding
         return "background work is paused"
     if layout.is_gc_paused:
         return "garbage collection is paused after a forced recovery"
-    n = layout.target_code(0).n
+    n = layout.target_code.n
     if len(usable_drives(layout)) < n:
         return f"the code needs {n} drives: add a drive, or choose another code"
     if any(state in FULL for state in states):

@@ -37,11 +37,10 @@ async def find_unreadable(
     names: dict[bytes, str] = {}
     is_complete = False
     with trio.move_on_after(seconds), suppress(ClusterError):
-        copiers = [Copier(core.registers, KeySpace.OBJECTS, HealingSettings())]
+        copier = Copier(core.registers, KeySpace.OBJECTS, HealingSettings())
         with trio.move_on_after(seconds / 3):  # a hung drive must not use up the time
-            for copier in copiers:
-                await find_lost_rows(copier, _MAX_UNREADABLE, lost)
-        for copier in copiers if with_shards else ():
+            await find_lost_rows(copier, _MAX_UNREADABLE, lost)
+        if with_shards:
             await find_lost_data(copier, core.layout_drives.drives_of, _MAX_UNREADABLE, lost)
         is_complete = len(lost) < _MAX_UNREADABLE
     if lost:

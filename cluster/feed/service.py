@@ -20,7 +20,7 @@ from cluster.feed.model import Deliver, FeedSettings
 from cluster.feed.queues import is_deferred
 from cluster.feed.subscribers import SubscriberQueues
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SET_BITS
+from cluster.layout.partitions import INDEX_SHIFT
 from cluster.metadata.register_client import RegisterClient
 from cluster.register.keys import is_segment
 from cluster.register.partitions import partition_of
@@ -132,7 +132,7 @@ class ChangeFeed(SubscriberQueues):
         own = self._own()
         if not members.readers:  # a forced recovery has replaced all drives of the partition
             return {}
-        first = (partition >> SET_BITS) % len(members.readers)
+        first = (partition >> INDEX_SHIFT) % len(members.readers)
         drives = [members.drives[at] for at in (*members.readers[first:], *members.readers[:first])]
         voting = (own.get(drive.drive_id) for drive in drives if drive.state in VOTING)
         return {

@@ -190,14 +190,6 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return {partition.id: partition for partition in self.partitions}
 
     @cached_property
-    def by_set(self) -> Mapping[int, Sequence[Partition]]:
-        """The partitions of each set, by their indexes."""
-        found: dict[int, list[Partition]] = {}
-        for one in self.partitions:
-            found.setdefault(one.set_id, []).append(one)
-        return found
-
-    @cached_property
     def representatives(self) -> Sequence[Partition]:
         """The first of each group of partitions whose erasure sets are equal in their drives and their state.
 
@@ -223,11 +215,6 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """The drives that hold positions, in document order."""
         return list(dict.fromkeys(position.ref for position in self.distinct_positions))
 
-    @property
-    def used_sets(self) -> tuple[int, ...]:
-        """The sets in which data may be stored."""
-        return tuple(self.by_set)
-
     @cached_property
     def mask(self) -> int:
         """The bits of a key's hash that are the index of its partition."""
@@ -237,11 +224,6 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     def code(self) -> Code:
         """The erasure code of new bodies."""
         return Code(self.k, self.m)
-
-    @cached_property
-    def masks(self) -> Mapping[int, int]:
-        """For each set that has been split, the bits of a key's hash that are the index of its partition."""
-        return {one.set_id: (1 << one.bits) - 1 for one in self.partitions if one.bits}
 
     @cached_property
     def _by_drive(self) -> Mapping[DriveId, Sequence[tuple[Partition, int]]]:
@@ -275,12 +257,9 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """Returns the partition with this id, or None if only a newer layout has it."""
         return self.by_id.get(partition)
 
-    def code_of(self, set_id: int) -> Code:
-        """Returns the erasure code of a set's new bodies, or a partition's. Raises KeyError if there is none."""
-        return self.by_id[set_id].code or Code(self.k, self.m)
-
-    def target_code(self, set_id: int) -> Code:
-        """Returns the code that the store has once the change in progress, if any, has ended."""
+    @property
+    def target_code(self) -> Code:
+        """The code that the store has once the change in progress, if any, has ended."""
         return self.code if self.code_change is None else self.code_change.target
 
     def stored_codes(self, partition: Partition) -> list[Code]:

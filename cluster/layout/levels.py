@@ -15,7 +15,7 @@ THIRD_LEVEL: Final = 3  # the formats that storectl 1.2 adds
 FOURTH_LEVEL: Final = 4  # the formats that storectl 1.3 adds
 OLDEST_LEVEL: Final = 4  # the lowest level at which this version serves a store
 SUPPORTED_LEVEL: Final = 4  # the highest one
-# A store that was formed at a lower level may have several erasure sets, which no upgrade merges.
+# A store that was formed at a lower level may have several key spaces for objects, which no upgrade merges.
 OLDEST_FORMED_LEVEL: Final = 3
 
 

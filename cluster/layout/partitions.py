@@ -11,7 +11,7 @@ import msgspec
 
 from cluster.base.ids import DriveId, NodeId, PartitionId
 
-SET_BITS = 16  # the low bits of a partition's id, which are reserved and 0; its index is above them
+INDEX_SHIFT = 16  # the id of a partition is its index above this many reserved bits
 # The id of the pseudo partition that holds the system registers. As the value of
 # `Layout.system_set`, it means that `Layout.system` lists their drives.
 SYSTEM = PartitionId(-1)
@@ -152,7 +152,7 @@ class Partition(msgspec.Struct, frozen=True, array_like=True):
     @property
     def id(self) -> PartitionId:
         """The id of the partition. That of the first one is 0."""
-        return PartitionId(self.set_id | self.index << SET_BITS)
+        return PartitionId(self.index << INDEX_SHIFT)
 
     @property
     def is_handing_over(self) -> bool:
@@ -195,8 +195,3 @@ class Partition(msgspec.Struct, frozen=True, array_like=True):
     def is_recovering(self) -> bool:
         """Whether the partition has the reduced quorums that follow a forced recovery."""
         return any(position.recovery for position in self.positions)
-
-
-def set_of(partition: PartitionId) -> int:
-    """Returns the set to which a partition belongs."""
-    return SYSTEM if partition == SYSTEM else partition & (1 << SET_BITS) - 1

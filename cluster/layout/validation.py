@@ -6,12 +6,12 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.layout.document import Layout
 from cluster.layout.levels import FIRST_LEVEL
-from cluster.layout.partitions import SET_BITS, SYSTEM, Code, Partition, Position, Resize
+from cluster.layout.partitions import SYSTEM, Partition, Position, Resize
 
 # The first read of a PUT, which decides whether the object is stored inline, must fit into one stripe.
 MIN_BLOCK_BYTES = 8 * 1024
 MAX_NODES = 1024
-MAX_PARTITIONS = 16_384  # of all sets together
+MAX_PARTITIONS = 16_384
 MAX_SYSTEM_DRIVES = 11  # with the drives of a partition, they fit into 32 bits
 _MAX_TEXT = 255  # maximum length of an address, a name or a codec
 MAX_NODE_ID = (1 << 32) - 1
@@ -38,7 +38,8 @@ def check_layout(layout: Layout) -> None:
     _check(layout.chunk > 0, f"chunks of {layout.chunk} bytes")
     _check(len(layout.history) <= MAX_HISTORY, f"{len(layout.history)} changes")
     _check_nodes(layout)
-    _check_sets(layout)
+    _check_partitions(layout)
+    _check(len(layout.entries) == len(layout.drives), "a drive is listed twice")
     _check_positions(layout)
     _check_system(layout)
 
@@ -66,31 +67,19 @@ def _check_nodes(layout: Layout) -> None:
             _check(ref.node in ids, f"drive {ref.drive.hex()} is on an unknown node {ref.node}")
 
 
-def _check_sets(layout: Layout) -> None:
+def _check_partitions(layout: Layout) -> None:
     count = len(layout.partitions)
-    sets = layout.by_set
     _check(1 <= count <= MAX_PARTITIONS, f"{count} partitions")
-    in_order = tuple(one for partitions in sets.values() for one in partitions)
-    _check(in_order == layout.partitions, "the partitions are out of order")
-    before = -1
-    for set_id, partitions in sets.items():
-        first = partitions[0]
-        code = partitions[0].code or Code(layout.k, layout.m)
-        is_next = set_id == before + 1
-        _check(is_next and not set_id >> SET_BITS, f"partition {first.id} is out of order")
-        before = set_id
-        _check(code.k >= 1 and 0 <= code.m <= code.k, f"partition {first.id}: no code {code}")
-        _check(
-            first.bits == len(partitions).bit_length() - 1 and len(partitions).bit_count() == 1,
-            f"partition {first.id} is one of {len(partitions)} with {first.bits} bits",
-        )
-        for number, one in enumerate(partitions):
-            is_alike = (one.index, one.bits, one.code) == (number, first.bits, first.code)
-            _check(is_alike, f"partition {one.id} does not fit the others")
-            count = len(one.positions)
-            fits = count == code.n if layout.code_change is None else one.width >= code.n
-            _check(fits, f"partition {one.id} has {count} positions, not {code.n}")
-    _check(len(layout.entries) == len(layout.drives), "a drive is listed twice")
+    bits = count.bit_length() - 1
+    _check(count == 1 << bits, f"{count} partitions are no power of two")
+    for index, partition in enumerate(layout.partitions):
+        name = f"partition {partition.id}"
+        _check(partition.index == index, f"{name} is out of order")
+        _check(partition.bits == bits, f"{name} is one of {count} with {partition.bits} bits")
+        _check(partition.set_id == 0 and partition.code is None, f"{name} uses a reserved field")
+        width = len(partition.positions)
+        fits = width == layout.n if layout.code_change is None else partition.width >= layout.n
+        _check(fits, f"{name} has {width} positions, not {layout.n}")
 
 
 def _check_positions(layout: Layout) -> None:

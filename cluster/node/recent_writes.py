@@ -86,11 +86,8 @@ class RecentWrites:
                 return replace(status, missing_shards=None)
             return status
 
-        sets = [
-            list({position.drive for partition in partitions for position in partition.positions})
-            for partitions in self._core.layout.by_set.values()
-        ]
-        return discount_late_records(list(map(correct, drives)), sets, complete_since)
+        holders = [ref.drive for ref in self._core.layout.holders]
+        return discount_late_records(list(map(correct, drives)), holders, complete_since)
 
     def _sample(self) -> int:
         core = self._core
@@ -108,29 +105,28 @@ class RecentWrites:
 
 def discount_late_records(
     drives: Sequence[DriveStatus],
-    sets: Sequence[Sequence[DriveId]],
+    holders: Sequence[DriveId],
     complete_since: Callable[[DriveId], int],
 ) -> tuple[list[DriveStatus], int]:
     """Returns the statuses without the hints for writes that have all their shards, and about how many those are. Pure.
 
-    `complete_since` returns the hybrid time after which all writes have stored their shards on a drive.
+    `holders` are the drives that hold positions. `complete_since` returns the hybrid time after which all writes have
+    stored their shards on a drive.
     """
     by_id = {drive.drive: drive for drive in drives}
+    hints_after = max(map(complete_since, holders))  # a hint may be for any of them
     catching_up = 0
-    for members in sets:
-        hints_after = max(map(complete_since, members))  # a hint may be for any of them
-        hints = 0
-        for drive in [by_id[member] for member in members if member in by_id]:
-            backlog = drive.backlog
-            discounted = drive
-            if drive.holds_hints and backlog.oldest_hint_ms > hints_after:
-                hints = max(hints, backlog.hints)  # all drives that have the row hold the same hint
-                discounted = replace(drive, holds_hints=False)
-            behind = {
-                peer: missed_ms
-                for peer, missed_ms in backlog.behind.items()
-                if missed_ms <= complete_since(peer)
-            }
-            by_id[drive.drive] = replace(discounted, backlog=replace(backlog, behind=behind))
-        catching_up += hints
+    for drive in [by_id[holder] for holder in holders if holder in by_id]:
+        backlog = drive.backlog
+        discounted = drive
+        if drive.holds_hints and backlog.oldest_hint_ms > hints_after:
+            # All drives that have a row hold the same hint, so the counts are not added.
+            catching_up = max(catching_up, backlog.hints)
+            discounted = replace(drive, holds_hints=False)
+        behind = {
+            peer: missed_ms
+            for peer, missed_ms in backlog.behind.items()
+            if missed_ms <= complete_since(peer)
+        }
+        by_id[drive.drive] = replace(discounted, backlog=replace(backlog, behind=behind))
     return [by_id[drive.drive] for drive in drives], catching_up

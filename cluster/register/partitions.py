@@ -8,7 +8,7 @@ The hash is a stored format.
 from xxhash import xxh3_64_intdigest
 
 from cluster.base.ids import PartitionId, RowKey
-from cluster.layout.partitions import SET_BITS, SYSTEM, KeySpace
+from cluster.layout.partitions import INDEX_SHIFT, SYSTEM, KeySpace
 from cluster.register.keys import AFTER_SYSTEM, bucket_of, is_segment, owner_row
 from cluster.register.shared import SpacePart, is_shared, split_referrer_row
 
@@ -22,7 +22,7 @@ def partition_of(mask: int, row: RowKey) -> PartitionId:
     """Returns the partition of a row, which is SYSTEM for a system register. `mask` is that of the layout."""
     if row < AFTER_SYSTEM:
         return SYSTEM
-    return PartitionId((_hash(row) & mask) << SET_BITS if mask else 0)
+    return PartitionId((_hash(row) & mask) << INDEX_SHIFT if mask else 0)
 
 
 def _hash(row: RowKey) -> int:
@@ -37,5 +37,5 @@ def family_of(partition: PartitionId, coarse: int, fine: int) -> list[PartitionI
     """Returns the partitions under the mask `fine` that were one with `partition` under the earlier mask `coarse`."""
     if coarse == fine or partition == SYSTEM:  # the system registers are never split
         return [partition]
-    ancestor = partition & (coarse + 1 << SET_BITS) - 1
-    return [PartitionId(ancestor | high << SET_BITS) for high in range(0, fine + 1, coarse + 1)]
+    ancestor = partition & (coarse + 1 << INDEX_SHIFT) - 1
+    return [PartitionId(ancestor | high << INDEX_SHIFT) for high in range(0, fine + 1, coarse + 1)]

@@ -32,7 +32,7 @@ def find_system_size(
     """
     # It should also survive as many drives as the code does, and be readable without one of two machines, which takes
     # an even size.
-    parity = layout.target_code(0).m if layout.drives else 0
+    parity = layout.target_code.m if layout.drives else 0
 
     def rate(system: Sequence[DriveRef]) -> tuple[int, ...]:
         survives = placement_tolerates(layout, system)

@@ -73,7 +73,7 @@ def weakest_assignment(layout: Layout) -> Assignment:
 
 def with_target_code(layout: Layout, assignment: Assignment) -> Assignment:
     """Returns where in an assignment the bodies are once they have the code to which the store is changing, if any."""
-    return _with_code(assignment, layout.target_code(0))
+    return _with_code(assignment, layout.target_code)
 
 
 def _with_code(assignment: Assignment, code: Code) -> Assignment:
@@ -84,7 +84,7 @@ def _with_code(assignment: Assignment, code: Code) -> Assignment:
 def _planned_code(layout: Layout) -> Code:
     """Returns the target code, or a wider one for as long as partitions have positions beyond it."""
     change = layout.code_change
-    target = layout.target_code(0)
+    target = layout.target_code
     n = max(len(partition.positions) for partition in layout.partitions)
     if change is None or n <= target.n:
         return target
@@ -126,7 +126,7 @@ def with_more_positions(
     The layout must have the splits of `plan`. `is_ready` decides about each partition, as it would be then. Raises
     WrongStepError if none is ready.
     """
-    n = layout.target_code(0).n
+    n = layout.target_code.n
     candidates = []
     for partition, row in zip(_in_planner_order(layout.partitions), plan.partitions, strict=True):
         added = row[len(partition.positions) : n]

@@ -67,7 +67,7 @@ class SafeSteps:
     def _find_moves(self, partition: Partition) -> list[list[int]]:
         layout = self._layout
         refs = [position.ref for position in partition.positions]
-        codes = dict.fromkeys((*layout.stored_codes(partition), layout.target_code(partition.id)))
+        codes = dict.fromkeys((*layout.stored_codes(partition), layout.target_code))
 
         def judge(drives: Sequence[DriveRef]) -> list[Tolerance]:
             return [
@@ -103,7 +103,7 @@ def judge_target_code(layout: Layout, *, is_moved: bool = False) -> Tolerance:
     Only the partitions that have the positions of that code count, and there must be one.
     """
     drives = _planned_drives if is_moved else _present_drives
-    return _judge(layout, drives, lambda partition: [layout.target_code(partition.id)])
+    return _judge(layout, drives, lambda _: [layout.target_code])
 
 
 def _judge(

@@ -91,7 +91,7 @@ class DestinationLinks:
         settings = (await self._remotes.find(name)).settings
         if not may_replicate(settings, route.bucket, route.destination):
             raise ConfigError(f"remote {name} no longer allows this destination")
-        # A node that leads no set may still be finishing a transfer, and then keeps its limit.
+        # A node that no longer delivers the feed may still be finishing a transfer, and then keeps its limit.
         share = self._share()
         if share or not settings.bandwidth:
             self._limits[name].rate = settings.bandwidth * share

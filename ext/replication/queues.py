@@ -108,8 +108,7 @@ async def enqueue_scan(
 ) -> None:
     """Adds a scan to a queue, or with `keys`, those keys that it has found. Raises ClusterError.
 
-    A key goes to the set that also has its writes, so that one node sends all of its versions. The
-    entries of a scan that stands for overflowed writes are as old as those writes.
+    The entries of a scan that stands for overflowed writes are as old as those writes.
     """
     cause = SCANNED_KEY
     if keys is None:

@@ -43,7 +43,7 @@ _MOST_WAITING = 10_000
 
 
 class Replicator:
-    """Replicates the changes of the sets that one node leads."""
+    """Replicates the changes that the feed delivers on this node."""
 
     def __init__(self, node: Node, context: Context, background: Background, emit: Emit) -> None:
         self._core = node.core

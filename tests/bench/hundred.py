@@ -159,8 +159,10 @@ async def measure_requests(core):
     with timed("the status: asking all drives"):
         statuses = await core.drive_statuses()
     with timed("the status: computing the fault tolerance"):
-        for set_id in (None, *(one.set_id for one in core.layout.partitions)):
-            remaining_tolerance(core.layout, statuses, can_read=True, can_write=True, set_id=set_id)
+        for objects_only in (True, False):
+            remaining_tolerance(
+                core.layout, statuses, can_read=True, can_write=True, objects_only=objects_only
+            )
 
 
 async def measure_layout_change(core):

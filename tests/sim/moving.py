@@ -76,7 +76,9 @@ class MovingWorld(ChangingWorld):
         """Returns the newest layout, and notes what the rebalancer is doing in it."""
         layout = super().follow()
         seen = {one.handover or one.voting or "rebuild" for _, one in list_positions(layout)}
-        seen |= {one.state for one in layout.drives} | {"split" for _ in layout.masks}
+        seen |= {one.state for one in layout.drives}
+        if layout.mask:
+            seen.add("split")
         held = {(target.partition, one.drive) for target, one in list_positions(layout)}
         seen |= {"return" for _ in held & self._left}
         self._left |= self._held - held
@@ -232,7 +234,7 @@ class MovingWorld(ChangingWorld):
             if any(drive.drive_id not in layout.entries for drive in self._on_active_nodes(layout)):
                 process = self.processes[self.rng.choice(layout.members)]
                 with suppress(ClusterError), trio.move_on_after(5):
-                    if not layout.target_code(0).m and not process.died.is_set():
+                    if not layout.target_code.m and not process.died.is_set():
                         await process.core.rebalancer.list_drives()
             elif len(self._usable(layout)) < self.width(layout):
                 await self.add(layout)

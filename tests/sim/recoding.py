@@ -45,10 +45,10 @@ class RecodingWorld(MovingWorld):
         return layout
 
     def width(self, layout):
-        return max(layout.target_code(0).n, *(len(one.positions) for one in layout.partitions))
+        return max(layout.target_code.n, *(len(one.positions) for one in layout.partitions))
 
     def _survives_a_loss(self, layout):
-        codes = [layout.target_code(0), *layout.stored_codes(layout.partitions[0])]
+        codes = [layout.target_code, *layout.stored_codes(layout.partitions[0])]
         return all(code.n > 2 for code in codes) and super()._survives_a_loss(layout)
 
     async def operate(self):

@@ -142,12 +142,12 @@ class Recovering(ScriptedCluster):
     async def replace_lost_drives(self):
         """A new node joins, and its drives take all lost positions. Waits until the layout is whole."""
         places = [
-            PositionRef(one.set_id, number)
+            PositionRef(one.id, number)
             for one in self.core.layout.partitions
             for number, position in enumerate(one.positions)
             if position.recovery == "lost"
         ]
-        self.new_drives = [self._drive(4 + place.set_id, place.position) for place in places]
+        self.new_drives = [self._drive(4, place.position) for place in places]
         await self._join(NEW_NODE)
         # A rebalancer would use the new drives by itself during a long pause.
         pauses = [0, 0, 0.1, 0.5]

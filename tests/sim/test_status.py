@@ -210,5 +210,5 @@ async def test_what_a_drive_has_missed_in_an_outage_counts_at_once(world, core):
 @pytest.mark.parametrize(("hint_ms", "catching_up"), [(101, 1), (100, 0), (0, 0)])
 def test_only_hints_for_writes_with_all_their_shards_are_discounted(hint_ms, catching_up):
     drive = replace(status(0, repair=7, hints=True), backlog=Backlog(1, hint_ms))
-    (shown,), count = discount_late_records([drive], [[drive.drive]], lambda _: 100)
+    (shown,), count = discount_late_records([drive], [drive.drive], lambda _: 100)
     assert (shown.missing_shards, shown.holds_hints, count) == (7, not catching_up, catching_up)

@@ -46,7 +46,7 @@ def plan_resize_steps(layout: Layout, states: States, dead: Collection[DriveId])
         if begun is None or begun.switched_since:
             continue
         drives = [one.drive for one in partition.positions]
-        is_wanted = begun.new == layout.target_code(partition.id).n
+        is_wanted = begun.new == layout.target_code.n
         # A dead drive is rebuilt first, unless it is about to be dropped.
         has_drives = usable.issuperset(drives[begun.old :]) and not any(
             drive in dead for drive in drives[: begun.new]
@@ -64,7 +64,7 @@ def plan_narrowing(
     """Returns the next layout, in which the partitions that are ready begin to drop their last positions. Pure."""
     changed = []
     for one in layout.partitions:
-        n = layout.target_code(one.id).n
+        n = layout.target_code.n
         is_ready = one.is_settled and _are_tagged([p.drive for p in one.positions[:n]], reports)
         if is_ready and len(one.positions) > n and _can_accept(layout, one, states):
             changed.append(resize.narrowed(one, n, layout.epoch + 1))
@@ -132,7 +132,7 @@ class CodeChanger:
         return None if is_verifying and is_early else changed
 
     async def _widen(self, layout: Layout, states: States) -> Layout | None:
-        n = layout.target_code(layout.partitions[0].id).n
+        n = layout.target_code.n
         if not any(len(one.positions) < n and is_whole(one, states) for one in layout.partitions):
             return None
         if self._planned is None or self._planned[0] != layout.epoch:

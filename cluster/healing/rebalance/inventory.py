@@ -80,19 +80,18 @@ class Inventory:
         return {drive: self.stored_bytes(drive) / weight for drive, weight in weights.items()}
 
     def _weight(self, partition: Partition) -> float:
-        size = self.set_bytes.get(partition.set_id, 0) + 1
+        size = self.object_bytes + 1
         return size / self.layout.code.k / (1 << partition.bits)
 
     @cached_property
-    def set_bytes(self) -> Mapping[int, int]:
-        """The size of the objects whose records are in each set, before erasure coding."""
-        sizes = Counter[int]()
-        shares = dict.fromkeys(self.layout.by_set, 0.0)
-        for drive, report in self.reports.items():
-            sizes.update({0: sum(report.sizes)})
-            for target in find_positions(self.layout, drive):
-                shares[target.set_id] += 1 / len(self.layout.by_set[target.set_id])
-        return {key: round(sizes[key] / share) for key, share in shares.items() if share}
+    def object_bytes(self) -> int:
+        """The size of all objects before erasure coding, estimated from the drives that have reported."""
+        positions = sum(len(find_positions(self.layout, drive)) for drive in self.reports)
+        if not positions:
+            return 0
+        # Each position has the records of all objects in its partition.
+        reported = sum(sum(report.sizes) for report in self.reports.values())
+        return round(reported / (positions / len(self.layout.partitions)))
 
     @property
     def user_bytes(self) -> int:

@@ -227,7 +227,7 @@ class Rebalancer:
         }
         # Without parity, each further drive makes a loss more likely, so the operator decides about it.
         is_leaving = len(usable_drives(layout)) < len(layout.drives)
-        if not is_leaving and any(not layout.target_code(one).m for one in layout.by_set):
+        if not is_leaving and not layout.target_code.m:
             new &= due
         if new != self._new[0]:
             self._new = set(new), now

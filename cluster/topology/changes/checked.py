@@ -28,7 +28,7 @@ def as_checked(checked: Layout, change: Callable[[Layout], Layout]) -> Callable[
         counted_on = {entry.drive for entry in usable_drives(checked)}
         usable = {entry.drive for entry in usable_drives(now)}
         has_lost_drive = any(drive in now.entries for drive in counted_on - usable)
-        if has_lost_drive or now.target_code(0) != checked.target_code(0):
+        if has_lost_drive or now.target_code != checked.target_code:
             raise OutdatedCheckError("another change of the store has begun meanwhile")
         return change(now)
 

@@ -32,7 +32,7 @@ def begin_code_change(layout: Layout, target: Code) -> Layout:
         WrongStepError: The store has this code, or is changing to it already.
     """
     change = layout.code_change
-    if layout.target_code(0) == target:
+    if layout.target_code == target:
         verb = "has" if change is None else "is changing to"
         raise WrongStepError(f"the store {verb} the code {target} already: there is nothing to do")
     earlier = () if change is None else change.former
@@ -109,7 +109,7 @@ def end_narrowing(layout: Layout) -> Layout:
 
 def has_extra_positions(layout: Layout) -> bool:
     """Returns whether a partition has more positions than the code that the store is changing to has shards."""
-    n = layout.target_code(0).n
+    n = layout.target_code.n
     return any(len(partition.positions) > n for partition in layout.representatives)
 
 

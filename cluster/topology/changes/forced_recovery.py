@@ -142,7 +142,7 @@ def _find_risk(layout: Layout, partition: PartitionId, survivors: Survivors) -> 
 
 
 def _find_stalled(layout: Layout, survivors: Survivors) -> list[PartitionId]:
-    """Returns the partitions whose changes would stay stalled even if the surviving nodes replaced their dead drives."""
+    """Returns the partitions whose changes would stay stalled even if the survivors replaced their dead drives."""
     replaceable = {
         position.drive for position in layout.distinct_positions if position.node in survivors.nodes
     }

@@ -33,7 +33,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
-from cluster.layout.partitions import DriveRef, Partition, Position, set_of
+from cluster.layout.partitions import DriveRef, Partition, Position
 from cluster.layout.quorum import Quorum
 from cluster.layout.validation import LayoutError, check_layout
 from cluster.topology.changes.refilling import require_refilled
@@ -57,11 +57,6 @@ class PositionRef(msgspec.Struct, frozen=True):
 
     partition: PartitionId
     position: int
-
-    @property
-    def set_id(self) -> int:
-        """The set of the partition."""
-        return set_of(self.partition)
 
     def __str__(self) -> str:
         return f"position {self.position} of partition {self.partition}"

@@ -35,18 +35,18 @@ def quorums(drives, groups):
     return smallest
 
 
-def always_meet(reader, writer, set_id):
+def always_meet(reader, writer, partition):
     """Whether all read quorums of one layout meet all accept quorums of the other."""
-    one, other = voters_of(reader, set_id), voters_of(writer, set_id)
+    one, other = voters_of(reader, partition), voters_of(writer, partition)
     reads = quorums(one.refs, (one.electorate.read,))
     accepts = quorums(other.refs, other.electorate.accept)
     return all(r & a for r in reads for a in accepts)
 
 
 def check_intersections(before, after):
-    for set_id in [*(s.set_id for s in before.partitions), SYSTEM]:
+    for partition in [*(s.id for s in before.partitions), SYSTEM]:
         for one, other in ((before, before), (before, after), (after, before), (after, after)):
-            assert always_meet(one, other, set_id), set_id
+            assert always_meet(one, other, partition), partition
 
 
 class Willing:
@@ -64,7 +64,7 @@ class Willing:
 def attempts(layout, numbers):
     """Every possible change, by name."""
     evidence = Willing(layout).evidence
-    for place in (PositionRef(s.set_id, p) for s in layout.partitions for p in range(layout.n)):
+    for place in (PositionRef(s.id, p) for s in layout.partitions for p in range(layout.n)):
         for node in layout.nodes:
             new = drive_ref(node.node, next(numbers))
             yield (

@@ -95,7 +95,7 @@ def test_a_wider_code_is_used_when_the_positions_exist_and_counts_when_all_is_re
         with pytest.raises(WrongStepError):
             code.begin_recoding(layout)
     recoding = code.begin_recoding(wide)
-    assert (recoding.code_of(0), tolerates(recoding).read_drives) == (Code(2, 1), 0)
+    assert (recoding.code, tolerates(recoding).read_drives) == (Code(2, 1), 0)
     _, *others = reports(recoding).items()
     for incomplete in (dict(others), reports(recoding, is_recoded=False)):
         with pytest.raises(WrongStepError):
@@ -147,7 +147,7 @@ def test_a_change_that_replaces_another_remembers_all_codes_that_bodies_may_have
 def test_a_refused_code_reports_what_is_lacking(layout, used, target, words):
     found = inventory(layout, used=used)
     for one in found.reports.values():
-        one.set_bytes[0] = round(layout.k * used * TB)
+        one.sizes[0] = round(layout.k * used * TB)
     with pytest.raises(ConfigError, match=words) as refusal:
         plan_code(found, Code(*target), force=False)
     if "--force" in str(refusal.value):

@@ -64,7 +64,7 @@ def test_exactly_n_drives_are_not_cut_into_partitions():
 def test_any_number_of_drives_makes_one_set_that_fills_them_evenly(counts, code, chosen):
     layout = formed(counts, code)
     held = count_positions(layout)
-    assert (list(layout.by_set), str(layout.code_of(0))) == ([0], chosen)
+    assert str(layout.code) == chosen
     assert len(held) == sum(counts)
     assert max(held.values()) < 1.05 * held.total() / len(held)
     assert all(p.is_settled and not p.learner for one in layout.partitions for p in one.positions)

@@ -58,7 +58,7 @@ export async function change(path, request, done) {
   pollNow();
 }
 
-/** Returns how many losses a set tolerates while it is rebuilt, and afterwards. */
+/** Returns how many losses the store tolerates during a rebuild, and afterwards. */
 export function riskNote(during, afterwards) {
   const losses = (count) => (count ? plural(count, "more drive") : "no other drive");
   if (afterwards < 0) {
