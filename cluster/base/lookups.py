@@ -5,9 +5,9 @@ host when it fails.
 """
 
 import ipaddress
-import queue
 import socket
 from collections.abc import Iterable
+from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -60,14 +60,14 @@ def look_up(name: str) -> list[str]:
     with suppress(ValueError):
         ipaddress.ip_address(name)
         return [name]
-    outcomes = queue.SimpleQueue[Any]()
+    outcome: Future[Any] = Future()
     ask = partial(socket.getaddrinfo, name, None, type=socket.SOCK_STREAM)
     try:
         with pausing_timeouts():
             # Only a call in another thread can be given up.
-            trio.lowlevel.start_thread_soon(ask, outcomes.put)
-            answers = outcomes.get(timeout=MAX_LOOKUP_SECONDS).unwrap()
-    except queue.Empty:
+            trio.lowlevel.start_thread_soon(ask, outcome.set_result)
+            answers = outcome.result(timeout=MAX_LOOKUP_SECONDS).unwrap()
+    except TimeoutError:
         raise _overdue_lookup(name) from None
     except socket.gaierror as error:
         raise failed_lookup(name, error) from None

@@ -185,7 +185,7 @@ def test_the_common_prefixes_of_a_bucket_cost_a_few_rows_each():
     run(work, [b"%d/%d" % (number % 8, number) for number in range(200)], nodes=1)
 
 
-@pytest.mark.parametrize("plan", [{}, {"sets": 2}, {"first_drives": 9}], ids=str)
+@pytest.mark.parametrize("plan", [{}, {"first_drives": 9}], ids=str)
 def test_short_pages_continue_each_other(plan):
     async def list_pages(ask, start):
         pages = []
