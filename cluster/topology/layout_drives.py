@@ -59,25 +59,22 @@ class LayoutDrives:
     def drives_of(self, partition: PartitionId) -> Sequence[Drive]:
         """Returns the drives that hold the shards of a partition, by position. Raises as `members_of` does."""
         members = self.members_of(partition)
+        if partition == SYSTEM:
+            return members
         drives = self._positions.get(partition)
         if drives is None:
-            drives = self._positions[partition] = (
-                members
-                if partition == SYSTEM
-                else self._join_former(self._layout().partition(partition), members)
-            )
+            drives = self._join_former(self._layout().partition(partition), members)
+            self._positions[partition] = drives
         return drives
 
-    def _join_former(self, partition: Partition, drives: Sequence[Drive]) -> list[Drive]:
+    def _join_former(self, partition: Partition, members: Sequence[Drive]) -> list[Drive]:
         """Wraps each drive that may still lack shards, so that reads fall back to its predecessor."""
-        return [
-            SucceedingDrive(drive, self._find(position.previous, index))
-            if position.previous is not None and not position.data_complete
-            else drive
-            for index, (position, drive) in enumerate(
-                zip(partition.positions, drives, strict=False)
-            )
-        ]
+        drives = list(members[: len(partition.positions)])
+        for number, position in enumerate(partition.positions):
+            if position.previous is not None and not position.data_complete:
+                former = self._find(position.previous, number)
+                drives[number] = SucceedingDrive(drives[number], former)
+        return drives
 
     def drive(self, ref: DriveRef) -> Drive:
         """Returns the drive for a reference, which may come from any layout."""
@@ -108,17 +105,13 @@ class LayoutDrives:
     def find_dropped(self) -> set[DriveId]:
         """Returns the drives of the layout that their nodes are known to have removed permanently."""
         own = self._own()
-        me = self._me
-        layout = self._layout()
-        return {
-            ref.drive
-            for ref in layout.named_drives.values()
-            if (
-                ref.drive not in own
-                if ref.node == me
-                else ref.drive in self._peer(ref.node).dropped
-            )
-        }
+
+        def is_dropped(ref: DriveRef) -> bool:
+            if ref.node == self._me:
+                return ref.drive not in own
+            return ref.drive in self._peer(ref.node).dropped
+
+        return {ref.drive for ref in self._layout().named_drives.values() if is_dropped(ref)}
 
     def _refresh(self) -> Layout:
         layout = self._layout()

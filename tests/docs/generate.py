@@ -48,7 +48,7 @@ has the label `node`, the name of the node that reports it. The label `drive` ho
 
 - Counters and histograms are summed over the node's processes, and begin at zero when the node starts. When a gateway
   dies, the counts of its last two seconds may be lost, but no counter decreases.
-- Metrics of the cluster, of erasure sets and of the contents of buckets are reported by every node, as it sees them.
+- Metrics of the cluster and of the contents of buckets are reported by every node, as it sees them.
   They may be 5 seconds old, and those of buckets 60 seconds. A value that is unknown, such as the size of a bucket
   without a quorum, is left out.
 - Sizes are reported for the 100 largest buckets, and requests for the first 100 buckets that a node serves. No counter

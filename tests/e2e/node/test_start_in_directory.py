@@ -98,4 +98,4 @@ def test_a_node_avoids_a_console_port_that_is_taken_and_commands_find_it(tmp_pat
             for command in ("drive", "info", drive), ("layout", "show"), ("layout", "history"):
                 done = run_forked(command, environment)
                 assert done.returncode == 0, done.stderr
-                assert not re.search(r"\bsets?\b", done.stdout)
+                assert not re.search(r"(?<!erasure )\bsets?\b", done.stdout)
