@@ -61,8 +61,8 @@ class Shares:
         self.documents = fixed_budget(document_bytes)  # see DocumentMemory
         # Parsing holds the GIL, so a second thread would gain nothing and would be taken away from erasure coding.
         self.long_parses = fixed_budget(1)
-        self.large_copies = fixed_budget(LARGE_COPIES)
-        self.small_copies = fixed_budget(SMALL_COPIES)
+        self.large_copies = fixed_budget(max(1, int(LARGE_COPIES * share)))
+        self.small_copies = fixed_budget(max(1, int(SMALL_COPIES * share)))
         self.tier_copies = defaultdict[str, FairBudget](lambda: fixed_budget(COPIES_PER_TIER))
 
 

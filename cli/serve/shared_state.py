@@ -16,7 +16,9 @@ from s3.http.rate_limits import RateTable
 # Up to this many workers, the storage process is one of them. Beyond that, serving the gateways keeps it busy.
 _FEW_WORKERS = 2
 _WORKER_BYTES = 256 << 20  # memory per worker under load
-_CONNECTION_BYTES = 256 << 10  # of the memory limit for each client connection
+_RESIDENT_BYTES = 96 << 20  # of a node at rest, with room for one command
+_CONNECTION_BYTES = 256 << 10  # of the rest of the memory limit for each client connection
+_LEAST_CONNECTIONS = 64
 _PORT_BYTES = 2
 _BUFFER_SHARE = 1 / 8  # slow uploads can take as much again
 
@@ -30,7 +32,7 @@ class SharedState:
         self.gateways = _count_gateways(workers)
         self.storage_serves = self.gateways < workers
         self.worker_bytes = memory_bytes() // workers
-        self.fitting_connections = memory_bytes() // _CONNECTION_BYTES
+        self.fitting_connections = fit_connections(memory_bytes())
         self._default_buffer_mib = fit_buffers(self.worker_bytes)
         # All processes share one steady clock, so that a gateway that starts while the wall clock is wrong does not
         # carry the error into ballots.
@@ -82,6 +84,11 @@ def fit_buffers(worker_bytes: int) -> int:
     """Returns the default size in MiB of the buffers of a process that may use so much memory."""
     share_mib = int(worker_bytes * _BUFFER_SHARE) >> 20
     return max(MIN_BUFFERS_MIB, min(share_mib, BUFFERS_MIB))
+
+
+def fit_connections(node_bytes: int) -> int:
+    """Returns the most client connections for a node that may use so much memory."""
+    return max(_LEAST_CONNECTIONS, (node_bytes - _RESIDENT_BYTES) // _CONNECTION_BYTES)
 
 
 def _count_gateways(workers: int) -> int:

@@ -208,7 +208,7 @@ class Config:
     max_connections: int = _setting(
         "s3.max_connections",
         4096,
-        "The maximum number of client connections to this node. It takes at most one for each 256 KiB of its memory.",
+        "The maximum number of client connections to this node. A low memory limit allows fewer.",
         least=1,
     )
     max_connections_per_address: int = _setting(
