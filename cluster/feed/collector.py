@@ -128,7 +128,8 @@ class ChangeCollector:
         through = self._queued.get(row)
         if through is None:
             return chosen
-        return ChosenChanges(chosen.ballot, [c for c in chosen.changes if c.sequencer > through])
+        newer = [change for change in chosen.changes if change.sequencer > through]
+        return ChosenChanges(chosen.ballot, newer)
 
 
 def _has_change_until(copy: ScanRow, until_ms: float) -> bool:

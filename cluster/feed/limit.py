@@ -25,7 +25,9 @@ from cluster.metadata.register_client import RegisterClient
 
 _TRIMMED_TO = 0.8  # of the limit, so that changes overflow in few, large batches
 _BATCH_CHANGES = 4096
-_LEAST_STEP, _MOST_STEP = 64 << 10, 16 << 20  # bytes that are queued between two measurements
+# The bounds on the number of bytes that are queued between two measurements.
+_LEAST_STEP = 64 << 10
+_MOST_STEP = 16 << 20
 _RETRY_SECONDS = 10.0
 _REMEMBERED_QUEUES = 1000
 _OVERFLOWED = CounterMeter(
@@ -177,7 +179,10 @@ class QueueLimiter:
 
         def add(old: dict[str, Overflow]) -> dict[str, Overflow]:
             new = old | {name: Overflow(old.get(name, Overflow()).changes + count, now_ms)}
-            return dict(sorted(new.items(), key=lambda one: one[1].last_ms)[-_REMEMBERED_QUEUES:])
+            oldest_first = sorted(new, key=lambda subscriber: new[subscriber].last_ms)
+            return {
+                subscriber: new[subscriber] for subscriber in oldest_first[-_REMEMBERED_QUEUES:]
+            }
 
         await overflow_counts(self.registers).update(add)
         _OVERFLOWED.add(count, (name.partition(":")[0],))
@@ -192,7 +197,9 @@ def plan_overflow(sizes: Mapping[str, QueueSize], target: int) -> dict[str, int]
     """
     plan = dict[str, int]()
     left = target
-    for done, (name, size) in enumerate(sorted(sizes.items(), key=lambda one: one[1].bytes)):
+    smallest_first = sorted(sizes, key=lambda name: sizes[name].bytes)
+    for done, name in enumerate(smallest_first):
+        size = sizes[name]
         kept = min(size.bytes, left // (len(sizes) - done))
         left -= kept
         if kept < size.bytes:

@@ -63,9 +63,9 @@ async def queue_changes(registers: RegisterClient, rows: Mapping[RowKey, ChosenC
 
     await run_for_each(list(queues), append, _AT_ONCE)
     named = [RowAt(row, chosen.ballot) for row, chosen in rows.items()]
-    for at in range(0, len(named), _DROPS_AT_ONCE):
-        some = named[at : at + _DROPS_AT_ONCE]
-        for drives, held in group_by_drives(registers, some):
+    for start in range(0, len(named), _DROPS_AT_ONCE):
+        batch = named[start : start + _DROPS_AT_ONCE]
+        for drives, held in group_by_drives(registers, batch):
             drop = DropChanges(rows=held)
             for drive in drives:
                 drive.submit(drop, ignore_reply)
@@ -78,15 +78,15 @@ async def read_changes(
 
     One drive's copy is not enough. Its state may never be chosen (I22), or its changes may have been queued long ago.
     """
-    found: dict[RowKey, ChosenChanges] = {}
+    chosen: dict[RowKey, ChosenChanges] = {}
 
     async def read(row: RowKey) -> None:
         with suppress(StaleBucketError):
             reading = await registers.read(RegisterRef(row, ANY_EPOCH))
-            found[row] = ChosenChanges(reading.ballot, reading.state.changes)
+            chosen[row] = ChosenChanges(reading.ballot, reading.state.changes)
 
     await run_for_each(rows, read, _AT_ONCE)
-    return found
+    return chosen
 
 
 async def scan_outboxes(
@@ -102,11 +102,12 @@ async def scan_outboxes(
         )
     except StaleBucketError:  # the changes of a bucket are queued before it is deleted
         following = successor(bucket_of(start))
-        is_over = following is None or (stop is not None and following >= stop)
-        return [], None if is_over or following is None else RowKey(following)
+        if following is None or (stop is not None and following >= stop):
+            return [], None
+        return [], RowKey(following)
     pages = query.pages.values()
     end = min((page.next for page in pages if page.next is not None), default=None)
-    return [one for page in pages for one in page.rows if end is None or one.row < end], end
+    return [copy for page in pages for copy in page.rows if end is None or copy.row < end], end
 
 
 def _scan_request(start: RowKey, stop: RowKey | None, epoch: int, _: float) -> Scan:

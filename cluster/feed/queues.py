@@ -64,17 +64,16 @@ class ChangeQueue:
         self._registers = registers
         self.subscriber = subscriber
         self.start = RowKey(queue_id(subscriber))
-        self.first_row = segment_row(
-            subscriber, 0, BALLOT_ZERO
-        )  # it is in the partition of all segments
+        # All segments of the queue are in the partition of this row.
+        self.first_row = segment_row(subscriber, 0, BALLOT_ZERO)
 
     async def append(self, changes: Sequence[ObjectChange]) -> None:
         """Stores changes durably. After an error, some of them may have been stored."""
-        for at in range(0, len(changes), SEGMENT_CHANGES):
-            some = changes[at : at + SEGMENT_CHANGES]
-            oldest_ms = min(change.time_ms for change in some)
+        for start in range(0, len(changes), SEGMENT_CHANGES):
+            batch = changes[start : start + SEGMENT_CHANGES]
+            oldest_ms = min(change.time_ms for change in batch)
             await self._write(
-                segment_row(self.subscriber, oldest_ms, self._registers.clock.tick()), some
+                segment_row(self.subscriber, oldest_ms, self._registers.clock.tick()), batch
             )
 
     async def read(
@@ -91,18 +90,18 @@ class ChangeQueue:
             owner=self.first_row,
             skips_corrupt=True,
         )
-        found, following = await Scanner(self._registers).scan(span, _SEGMENTS_AT_ONCE)
+        rows, following = await Scanner(self._registers).scan(span, _SEGMENTS_AT_ONCE)
         segments = list[QueueSegment]()
         count = 0
-        for item in found:
+        for scanned in rows:
             if count >= least:
-                return segments, item.row
-            state = item.state
+                return segments, scanned.row
+            state = scanned.state
             assert state is not None
             segment = state.versions[0]
             if not (skips_deferred and is_deferred(segment)):
-                changes = await self._read_changes(item.row, segment)
-                segments.append(QueueSegment(item.row, is_deferred(segment), changes))
+                changes = await self._read_changes(scanned.row, segment)
+                segments.append(QueueSegment(scanned.row, is_deferred(segment), changes))
                 count += len(changes)
         return segments, following
 
@@ -110,8 +109,8 @@ class ChangeQueue:
         """Returns the first segments that have no change before `since_ms`, without reading their changes."""
         start = segment_row(self.subscriber, since_ms, BALLOT_ZERO)
         span = Span(start=start, stop=end_of(self.start), bucket_epoch=ANY_EPOCH)
-        found, _ = await Scanner(self._registers).scan(span, limit)
-        return [state.versions[0] for item in found if (state := item.state) is not None]
+        rows, _ = await Scanner(self._registers).scan(span, limit)
+        return [scanned.state.versions[0] for scanned in rows if scanned.state is not None]
 
     async def _read_changes(self, row: RowKey, segment: Version) -> Sequence[ObjectChange]:
         assert segment.body is not None
@@ -134,7 +133,8 @@ class ChangeQueue:
                 with suppress(PreconditionError):  # another node has processed all of them
                     await self._write(segment.row, changes, _DEFERRED, (Present(),))
 
-        await run_together(*(partial(settle_one, one) for one in segments if one.changes))
+        readable = [segment for segment in segments if segment.changes]
+        await run_together(*(partial(settle_one, segment) for segment in readable))
 
     async def _write(
         self,
@@ -160,9 +160,9 @@ async def first_segments(registers: RegisterClient) -> list[RowKey]:
     stop = end_of(QUEUES)
     while cursor is not None and cursor < stop:
         span = Span(start=cursor, stop=stop, bucket_epoch=ANY_EPOCH, skips_corrupt=True)
-        found, cursor = await Scanner(registers).scan(span, 1)
-        if found:
-            if is_segment(found[0].row):
-                rows.append(found[0].row)
-            cursor = end_of(bucket_of(found[0].row))
+        page, cursor = await Scanner(registers).scan(span, 1)
+        if page:
+            if is_segment(page[0].row):
+                rows.append(page[0].row)
+            cursor = end_of(bucket_of(page[0].row))
     return rows

@@ -70,7 +70,7 @@ class ChangeFeed(SubscriberQueues):
 
     @property
     def max_queue_bytes(self) -> int:
-        """See FeedSettings."""
+        """The configured limit of the queues, `FeedSettings.max_queue_bytes`. `limit` returns the one in force."""
         return self._settings.max_queue_bytes
 
     async def serve(self, prefix: str, deliver: Deliver) -> None:
@@ -101,10 +101,10 @@ class ChangeFeed(SubscriberQueues):
 
     def find_owner(self, subscriber: str) -> QueueOwner | None:
         """Returns the owner of a subscriber's queue, if it has one."""
-        return next((one for one in self._owners.values() if one.owns(subscriber)), None)
+        return next((owner for owner in self._owners.values() if owner.owns(subscriber)), None)
 
     def limit(self, drives: Sequence[DriveStatus]) -> int:
-        """See queue_limit."""
+        """Returns the number of bytes that the queues may take on each drive, given the drives' statuses."""
         return queue_limit(self._layout(), drives, self._settings)
 
     @property
@@ -133,7 +133,10 @@ class ChangeFeed(SubscriberQueues):
         if not members.readers:  # a forced recovery has replaced all drives of the partition
             return {}
         first = (partition >> INDEX_SHIFT) % len(members.readers)
-        drives = [members.drives[at] for at in (*members.readers[first:], *members.readers[:first])]
+        drives = [
+            members.drives[position]
+            for position in (*members.readers[first:], *members.readers[:first])
+        ]
         voting = (own.get(drive.drive_id) for drive in drives if drive.state in VOTING)
         return {
             rank: drive.outbox
@@ -145,43 +148,67 @@ class ChangeFeed(SubscriberQueues):
         """Returns this node's outboxes, each with its rank in each of its partitions."""
         layout = self._layout()
         ranks = dict[Outbox, dict[PartitionId, int]]()
-        places = (place for drive in self._own() for place, _ in layout.positions_of(drive))
-        for partition in dict.fromkeys(one.id for one in places):
+        held = (
+            partition.id for drive in self._own() for partition, _ in layout.positions_of(drive)
+        )
+        for partition in dict.fromkeys(held):
             for rank, outbox in self._own_outboxes(partition).items():
                 ranks.setdefault(outbox, {})[partition] = rank
         return ranks
 
     def _review(self, nursery: trio.Nursery) -> None:
+        """Takes up or gives up the lead of partitions, and has the outboxes searched for changes that were missed."""
         ranks = self._rank_outboxes()
-        settings = self._settings
         if ranks and self._collector is None:
-            self._collector = ChangeCollector(self._registers, settings)
+            self._collector = ChangeCollector(self._registers, self._settings)
             nursery.start_soon(
                 partial(keep_running, self._collector.run, task="changes", emit=self._emit)
             )
-        before = self._leading
+        led_before = self._leading
         led = {
-            key: outbox for outbox, some in ranks.items() for key, rank in some.items() if not rank
+            partition: outbox
+            for outbox, partition_ranks in ranks.items()
+            for partition, rank in partition_ranks.items()
+            if rank == 0
         }
-        if led != before:
+        if led != led_before:
             self._resign()
             if led:
                 self._lead(led)
                 self._start_limiter(nursery)
         now = trio.current_time()
-        for outbox, some in ranks.items():
-            ages = {
-                key: settings.overdue_seconds + rank * settings.standby_seconds
-                for key, rank in some.items()
-            }
-            assert self._collector is not None
-            if outbox.is_empty:
-                self._searched_at[outbox] = now
-            elif new := [key for key in some if led.get(key) is outbox is not before.get(key)]:
-                self._collector.search(outbox, dict.fromkeys(new, 0))
-            elif now >= self._searched_at.get(outbox, -math.inf) + min(ages.values()) / 2:
-                self._searched_at[outbox] = now
-                self._collector.search(outbox, ages)
+        for outbox, partition_ranks in ranks.items():
+            newly_led = [
+                partition
+                for partition in partition_ranks
+                if led.get(partition) is outbox and led_before.get(partition) is not outbox
+            ]
+            self._search_if_due(outbox, partition_ranks, newly_led, now)
+
+    def _search_if_due(
+        self,
+        outbox: Outbox,
+        ranks: Mapping[PartitionId, int],
+        newly_led: Sequence[PartitionId],
+        now: float,
+    ) -> None:
+        """Has an outbox searched at once for a new leader, and otherwise periodically for overdue changes.
+
+        A drive of a higher rank waits longer before it takes up a change, so that usually only one node does.
+        """
+        assert self._collector is not None
+        settings = self._settings
+        ages = {
+            partition: settings.overdue_seconds + rank * settings.standby_seconds
+            for partition, rank in ranks.items()
+        }
+        if outbox.is_empty:
+            self._searched_at[outbox] = now
+        elif newly_led:
+            self._collector.search(outbox, dict.fromkeys(newly_led, 0))
+        elif now >= self._searched_at.get(outbox, -math.inf) + min(ages.values()) / 2:
+            self._searched_at[outbox] = now
+            self._collector.search(outbox, ages)
 
     def _lead(self, outboxes: dict[PartitionId, Outbox]) -> None:
         self._leading = outboxes

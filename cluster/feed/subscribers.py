@@ -31,13 +31,13 @@ class SubscriberQueues:
 
     async def peek(self, subscriber: str, limit: int) -> list[ObjectChange]:
         """Returns up to `limit` of the oldest changes in a subscriber's queue. Raises ClusterError."""
-        found: list[ObjectChange] = []
+        changes: list[ObjectChange] = []
         queue = ChangeQueue(self._registers, subscriber)
         cursor: RowKey | None = queue.start
-        while cursor is not None and len(found) < limit:
+        while cursor is not None and len(changes) < limit:
             segments, cursor = await queue.read(cursor)
-            found += in_order(segments)
-        return sorted(found, key=lambda change: (change.time_ms, change.sequencer))[:limit]
+            changes += in_order(segments)
+        return sorted(changes, key=lambda change: (change.time_ms, change.sequencer))[:limit]
 
     async def drain(self, subscriber: str, deliver: Deliver) -> None:
         """Offers each change in a queue to `deliver` once, even if it is served.
@@ -50,5 +50,6 @@ class SubscriberQueues:
             segments, cursor = await queue.read(cursor)
             if changes := in_order(segments):
                 left = set(await deliver(subscriber, changes))
-                changed = [one for one in segments if not left.issuperset(one.changes)]
+                # A segment of which nothing was processed stays as it is.
+                changed = [segment for segment in segments if not left.issuperset(segment.changes)]
                 await queue.settle(changed, left)
