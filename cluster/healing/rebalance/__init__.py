@@ -1,1 +1,21 @@
-"""Rebalancing: decides which positions move to other drives, and carries these changes out."""
+"""Rebalancing: decides which positions move to other drives, and carries these changes out.
+
+The nodes coordinate only through the layout. Each step is a compare-and-set that begins a new epoch, and
+cluster.topology.changes defines when it is safe. When a drive is added or retired, this happens:
+
+1. The `rebalancer`, on the first reachable node, lists a new drive with the size that `inventory` has measured. It then
+   runs the planner, which names a learner for each position that should move.
+2. `next_steps` chooses a wave of these moves, and the rebalancer begins a handover for each. The learner now receives
+   new writes, but does not vote.
+3. `layout_changes.LayoutChanger`, on the learner's node, copies the existing rows and switches the position to the
+   learner. The rebalancer finishes the handover once enough drives have adopted that epoch.
+4. The rows have filled the new drive's repair queue, so cluster.healing.repair copies the shards, and finally marks the
+   position as complete. Only then does the old drive delete its data.
+
+A dead drive cannot hand anything over. `absences` decides when it has been away for too long, and `removal` whether the
+other drives can replace it. Its positions are then given to new drives all at once. These copy the rows from a read
+quorum before they vote, and their shards are rebuilt from parity.
+
+`code_changes` takes a change of the erasure code through its steps on behalf of the rebalancer. `growth` spreads the
+system set over more machines, and `progress` publishes how far the moves have come.
+"""

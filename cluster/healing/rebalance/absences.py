@@ -28,9 +28,14 @@ class Absences:
 
     def update(self, layout: Layout, down: Collection[DriveId], now: float) -> dict[DriveId, float]:
         """Records which drives are down, and returns for how many seconds each has been."""
+        if not down:
+            self._since = {}
+            return {}
         counted = set(down)
-        for partition in layout.representatives if down else ():
-            drives = [one.drive for one in partition.positions if one.recovery != "lost"]
+        for partition in layout.representatives:
+            drives = [
+                position.drive for position in partition.positions if position.recovery != "lost"
+            ]
             needed = min(len(drives), Quorum(len(partition.positions)).accept)
             if sum(drive not in down for drive in drives) < needed:
                 counted.difference_update(drives)
@@ -64,7 +69,11 @@ def find_overdue(
         limit = settings.rebuild_node_seconds if is_absent else settings.rebuild_drive_seconds
         return entry.node not in spared_nodes and absences.get(entry.drive, -1) >= limit
 
-    return [one.drive for one in usable_drives(layout) if one.drive in given_up or is_overdue(one)]
+    return [
+        entry.drive
+        for entry in usable_drives(layout)
+        if entry.drive in given_up or is_overdue(entry)
+    ]
 
 
 def find_dead(
@@ -74,10 +83,13 @@ def find_dead(
     replaced: Collection[NodeId],
 ) -> set[DriveId]:
     """Returns the drives whose positions are rebuilt, instead of being handed over."""
-    usable = {one.drive for one in usable_drives(layout)}
-    gone = {one.drive for one in layout.drives if one.node in {*layout.revoked, *replaced}} - usable
-    return {*dropped, *layout.given_up, *gone} | {
+    usable = {entry.drive for entry in usable_drives(layout)}
+    gone = {
+        entry.drive for entry in layout.drives if entry.node in {*layout.revoked, *replaced}
+    } - usable
+    left_while_down = {
         drive
         for drive, seconds in absences.items()
         if drive not in usable and seconds >= _LEAVING_SECONDS
     }
+    return {*dropped, *layout.given_up, *gone} | left_while_down

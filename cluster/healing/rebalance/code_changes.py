@@ -39,13 +39,13 @@ _COMMIT_SECONDS = 1.0  # for the bodies that were complete when the code changed
 
 def plan_resize_steps(layout: Layout, states: States, dead: Collection[DriveId]) -> Layout | None:
     """Returns the next layout, in which each resize that is copying is cancelled or switched if it should be. Pure."""
-    usable = {one.drive for one in usable_drives(layout)}
+    usable = {entry.drive for entry in usable_drives(layout)}
     changed = []
     for partition in layout.partitions:
         begun = partition.resize
         if begun is None or begun.switched_since:
             continue
-        drives = [one.drive for one in partition.positions]
+        drives = [position.drive for position in partition.positions]
         is_wanted = begun.new == layout.target_code.n
         # A dead drive is rebuilt first, unless it is about to be dropped.
         has_drives = usable.issuperset(drives[begun.old :]) and not any(
@@ -63,11 +63,13 @@ def plan_narrowing(
 ) -> Layout | None:
     """Returns the next layout, in which the partitions that are ready begin to drop their last positions. Pure."""
     changed = []
-    for one in layout.partitions:
+    for partition in layout.partitions:
         n = layout.target_code.n
-        is_ready = one.is_settled and _are_tagged([p.drive for p in one.positions[:n]], reports)
-        if is_ready and len(one.positions) > n and _can_accept(layout, one, states):
-            changed.append(resize.narrowed(one, n, layout.epoch + 1))
+        is_ready = partition.is_settled and _are_tagged(
+            [position.drive for position in partition.positions[:n]], reports
+        )
+        if is_ready and len(partition.positions) > n and _can_accept(layout, partition, states):
+            changed.append(resize.narrowed(partition, n, layout.epoch + 1))
     return next_epoch(layout, partitions=layout.partitions_with(*changed)) if changed else None
 
 
@@ -100,9 +102,14 @@ class CodeChanger:
         """Returns the next layout for the resizes that have begun, if any. Raises ConfigError if they must wait."""
         if (changed := plan_resize_steps(layout, states, dead)) is not None:
             return changed
-        if not any(one.resize and one.resize.switched_since for one in layout.representatives):
+        if not any(
+            partition.resize and partition.resize.switched_since
+            for partition in layout.representatives
+        ):
             return None
-        floors = {key: one.floor_ms for key, one in (await self._ask_drives(layout)).items()}
+        floors = {
+            drive: report.floor_ms for drive, report in (await self._ask_drives(layout)).items()
+        }
         return resize.finish_resizes(layout, layout.epoch, floors, gone)
 
     async def advance(self, layout: Layout, states: States, *, is_paused: bool) -> Layout | None:
@@ -111,29 +118,48 @@ class CodeChanger:
         if change is None or layout.system_set != SYSTEM:
             return None  # the system registers are untied from their partition first
         if change.step == "widening":
-            if any(len(one.positions) < change.target.n for one in layout.representatives):
-                return None if is_paused else await self._widen(layout, states)
-            must_move = await self._runtime.offload(SafeSteps(layout).must_move_before_recoding)
-            is_ready = _is_system_set_ready(layout, states) and not must_move
-            return begin_recoding(layout) if is_ready else None
+            return await self._advance_widening(
+                layout, states, change.target.n, is_paused=is_paused
+            )
         reports = await self._ask_drives(layout)
         if change.step == "narrowing":
             narrower = None if is_paused else plan_narrowing(layout, states, reports)
             return narrower or end_narrowing(layout)
+        return self._advance_recoding(layout, reports)
+
+    async def _advance_widening(
+        self, layout: Layout, states: States, width: int, *, is_paused: bool
+    ) -> Layout | None:
+        """Adds positions until every partition has `width` of them, and then begins the recoding when that is safe."""
+        if any(len(partition.positions) < width for partition in layout.representatives):
+            return None if is_paused else await self._widen(layout, states)
+        must_move = await self._runtime.offload(SafeSteps(layout).must_move_before_recoding)
+        is_ready = _is_system_set_ready(layout, states) and not must_move
+        return begin_recoding(layout) if is_ready else None
+
+    def _advance_recoding(
+        self, layout: Layout, reports: Mapping[DriveId, HoldingsReport]
+    ) -> Layout | None:
+        """Follows the drives' reports, but begins to verify only after uploads with the former code had time to end."""
         if self._code_seen[0] != layout.code_since:
             self._code_seen = layout.code_since, trio.current_time()
-        changed = follow_reports(layout, {key: one.is_recoded for key, one in reports.items()})
+        _, seen_at = self._code_seen
+        is_recoded = {drive: report.is_recoded for drive, report in reports.items()}
+        changed = follow_reports(layout, is_recoded)
         # An upload with the former code is stored again at its end, which needs the positions of that code.
         seconds = (
             self._settings.narrow_after_seconds if has_extra_positions(layout) else _COMMIT_SECONDS
         )
-        is_early = trio.current_time() < self._code_seen[1] + seconds
+        is_early = trio.current_time() < seen_at + seconds
         is_verifying = changed.code_change is not None and changed.code_change.step == "verifying"
         return None if is_verifying and is_early else changed
 
     async def _widen(self, layout: Layout, states: States) -> Layout | None:
         n = layout.target_code.n
-        if not any(len(one.positions) < n and is_whole(one, states) for one in layout.partitions):
+        if not any(
+            len(partition.positions) < n and is_whole(partition, states)
+            for partition in layout.partitions
+        ):
             return None
         if self._planned is None or self._planned[0] != layout.epoch:
             plan = partial(plan_assignment, layout)
@@ -144,7 +170,7 @@ class CodeChanger:
         reports = await self._ask_drives(layout)
 
         def is_ready(widened: Partition) -> bool:
-            drives = [one.drive for one in widened.positions]
+            drives = [position.drive for position in widened.positions]
             return _are_tagged(drives, reports) and all(
                 states[drive] in VOTING and widened.id not in reports[drive].stale
                 for drive in drives

@@ -26,7 +26,9 @@ from cluster.topology.growth import find_system_size
 from cluster.topology.layout_drives import LayoutDrives
 
 _CHECK_SECONDS = 2.0  # between two checks of the layout
-_ADOPTION_TRIES, _ADOPTION_SECONDS = 20, 0.1  # retries while a new layout propagates
+# The number of tries while a new layout propagates, and the delay between them.
+_ADOPTION_TRIES = 20
+_ADOPTION_SECONDS = 0.1
 
 
 class ClusterGrowth:

@@ -41,7 +41,11 @@ class Inventory:
     @cached_property
     def usage(self) -> Mapping[DriveId, DriveUsage]:
         """The space of the drives that know it."""
-        return {key: one.usage for key, one in self.statuses.items() if one.usage is not None}
+        return {
+            drive: status.usage
+            for drive, status in self.statuses.items()
+            if status.usage is not None
+        }
 
     def state_of(self, drive: DriveId) -> DriveState:
         """Returns the state of a drive, which is MISSING if it has not responded."""
@@ -96,36 +100,41 @@ class Inventory:
     @property
     def user_bytes(self) -> int:
         """About how much the objects take on the drives, without their parity."""
-        return sum(self.position_bytes(one) * self.layout.code.k for one in self.layout.partitions)
+        return sum(
+            self.position_bytes(partition) * self.layout.code.k
+            for partition in self.layout.partitions
+        )
 
     def entries(self) -> list[DriveEntry]:
         """Returns the drives that are not listed yet, and the listed ones whose size has changed.
 
         A drive that is not listed yet, but is already giving up a position, is listed as retiring.
         """
-        layout = self.layout
-        sizes = {key: one.total for key, one in self.usage.items() if one.total}
-        usual = median_low(
-            [*sizes.values()] or [one.capacity for one in layout.drives] or [_DEFAULT_CAPACITY]
-        )
-        found = []
+        sizes = {drive: usage.total for drive, usage in self.usage.items() if usage.total}
+        listed_sizes = [entry.capacity for entry in self.layout.drives]
+        usual = median_low(list(sizes.values()) or listed_sizes or [_DEFAULT_CAPACITY])
+        entries = []
         for ref in self.refs:
-            listed = layout.entries.get(ref.drive)
+            listed = self.layout.entries.get(ref.drive)
             size = sizes.get(ref.drive)
-            places = [one.positions[at] for one, at in layout.positions_of(ref.drive)]
-            if listed is not None:
-                if size and self._is_resized(listed, size):
-                    found.append(replace(listed, capacity=size))
-            elif places or ref.drive in self.reports:
-                is_leaving = any(
-                    ref == one.previous or (ref == one.ref and one.learner) for one in places
-                )
-                found.append(
-                    DriveEntry(
-                        ref.drive, ref.node, size or usual, "retiring" if is_leaving else "active"
-                    )
-                )
-        return found
+            if listed is None:
+                if (entry := self._make_entry(ref, size or usual)) is not None:
+                    entries.append(entry)
+            elif size and self._is_resized(listed, size):
+                entries.append(replace(listed, capacity=size))
+        return entries
+
+    def _make_entry(self, ref: DriveRef, capacity: int) -> DriveEntry | None:
+        """Returns the entry of an unlisted drive, or None if the drive has no position and has not responded."""
+        held = self.layout.positions_of(ref.drive)
+        positions = [partition.positions[number] for partition, number in held]
+        if not positions and ref.drive not in self.reports:
+            return None
+        is_leaving = any(
+            ref == position.previous or (ref == position.ref and position.learner)
+            for position in positions
+        )
+        return DriveEntry(ref.drive, ref.node, capacity, "retiring" if is_leaving else "active")
 
     def _is_resized(self, listed: DriveEntry, size: int) -> bool:
         if size > listed.capacity and listed.drive in self._unsure_shares:
@@ -138,10 +147,14 @@ class Inventory:
 
         The file system of an absent drive is unknown. It may be any that is shared, or any other of its node.
         """
-        nodes = {one.node for one in usable_drives(self.layout) if one.drive not in self.usage}
+        nodes = {
+            entry.node for entry in usable_drives(self.layout) if entry.drive not in self.usage
+        }
         if not nodes:
             return ()
-        known = {drive: one.file_system for drive, one in self.usage.items() if one.file_system}
+        known = {
+            drive: usage.file_system for drive, usage in self.usage.items() if usage.file_system
+        }
         sharers = Counter(known.values())
         return {
             ref.drive
@@ -169,7 +182,7 @@ async def take_inventory(
             break
         layout = registers.layout()
         reports = await ask_holdings(registers, answering, layout.epoch, sizes=True)
-    divided = {one.drive: one for one in divide_shared_space(statuses)}
+    divided = {status.drive: status for status in divide_shared_space(statuses)}
     return Inventory(layout, list(refs), divided, reports)
 
 
@@ -179,7 +192,11 @@ async def probe_retired_drives(layout: Layout, drives: LayoutDrives) -> None:
     A peer reports that it has removed a drive only in reply to a request for it, and these drives get no others.
     """
     placed = set(layout.all_drives())
-    idle = (one.ref for one in layout.drives if one.state == "retiring" and one.ref not in placed)
+    idle = (
+        entry.ref
+        for entry in layout.drives
+        if entry.state == "retiring" and entry.ref not in placed
+    )
     missing = [drive for drive in map(drives.drive, idle) if drive.state is DriveState.MISSING]
     await collect_statuses(missing)
 

@@ -59,35 +59,46 @@ class Rebuild(msgspec.Struct, frozen=True):
 
 def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
     """Lists the positions that are being rebuilt on a node's drives, handed over to them, or resized."""
-    found = []
-    for partition in layout.partitions if layout.code_change is not None else ():
-        for number in resize.list_receivers(partition):
-            if partition.resize is not None and partition.positions[number].node == node:
-                refs, needed = resize.find_sources(partition, number)
-                target = PositionRef(partition.id, number)
-                drive = partition.positions[number].ref
-                found.append(
-                    Rebuild(target, drive, partition.resize.since, dict.fromkeys(refs, 0), needed)
-                )
+    rebuilds = _list_resizes(layout, node)
     for target, position in list_moving(layout):
         learner = position.learner
         if position.handover == "copying" and learner is not None and learner.node == node:
-            found.append(Rebuild(target, learner, position.handover_since, {position.ref: 0}, 1))
+            rebuilds.append(Rebuild(target, learner, position.handover_since, {position.ref: 0}, 1))
         elif not position.voting and position.node == node and position.recovery != "lost":
             sources, needed = _find_sources(layout.partition(target.partition), target.position)
-            found.append(Rebuild(target, position.ref, position.since, sources, needed))
-    return found
+            rebuilds.append(Rebuild(target, position.ref, position.since, sources, needed))
+    return rebuilds
+
+
+def _list_resizes(layout: Layout, node: NodeId) -> list[Rebuild]:
+    """Lists the positions on a node's drives that need rows because a change of the code resizes their partition."""
+    if layout.code_change is None:
+        return []
+    rebuilds = []
+    for partition in layout.partitions:
+        for number in resize.list_receivers(partition):
+            position = partition.positions[number]
+            if partition.resize is not None and position.node == node:
+                refs, needed = resize.find_sources(partition, number)
+                target = PositionRef(partition.id, number)
+                sources = dict.fromkeys(refs, 0)
+                rebuilds.append(
+                    Rebuild(target, position.ref, partition.resize.since, sources, needed)
+                )
+    return rebuilds
 
 
 def _find_sources(partition: Partition, number: int) -> tuple[dict[DriveRef, int], int]:
+    """Returns `Rebuild.sources` and `Rebuild.needed` for a position that is rebuilt without a handover."""
     position = partition.positions[number]
     # A refilling drive is a source from the epoch in which it got its position.
-    since = {one.ref: max(one.since, one.vote_since) for one in partition.positions}
+    since = {member.ref: max(member.since, member.vote_since) for member in partition.positions}
     if position.recovery:
         refs, needed = refill_sources(partition, number)
     else:
         refs = [other.ref for other in partition.positions if other.voting]
-        refs += [] if position.previous is None else [position.previous]
+        if position.previous is not None:
+            refs.append(position.previous)
         needed = Quorum(len(partition.positions)).read
     return {ref: since.get(ref, 0) for ref in refs}, needed
 
@@ -95,6 +106,10 @@ def _find_sources(partition: Partition, number: int) -> tuple[dict[DriveRef, int
 def _give_vote(
     layout: Layout, target: PositionRef, *, rebuild: Rebuild, evidence: Evidence
 ) -> Position:
+    """Returns a position after the step that follows the copying of its rows.
+
+    `layout` may be newer than the one in which the copying began. Raises ConfigError if the step is not allowed in it.
+    """
     position = position_at(layout, target)
     if layout.partition(target.partition).resize is not None:
         return resize.copied(layout, target, rebuild.since, evidence.synced[rebuild.drive.drive])
@@ -107,18 +122,36 @@ def _give_vote(
 
 def _drives_of(layout: Layout, target: PositionRef) -> list[DriveRef]:
     positions = layout.partition(target.partition).positions
-    return [ref for one in positions for ref in (one.ref, one.previous) if ref is not None]
+    return [
+        ref
+        for position in positions
+        for ref in (position.ref, position.previous)
+        if ref is not None
+    ]
 
 
 def system_change_leader(layout: Layout, is_routable: Callable[[NodeId], bool]) -> NodeId | None:
     """Returns the node that drives a change of the system set, or None if there is no change or no such node."""
-    refs = layout.system_next or (layout.system if layout.system_previous else ())
-    nodes = list(dict.fromkeys(ref.node for ref in refs))
+    if not layout.system_next and not layout.system_previous:
+        return None
+    new_drives = layout.system_next or layout.system
+    nodes = dict.fromkeys(ref.node for ref in new_drives)
     return next((node for node in nodes if is_routable(node)), None)
 
 
 class LayoutChanger:
-    """Advances layout changes from one node. `step` must be called after every change, and periodically."""
+    """Does one node's share of the layout changes that the rebalancer or an operator has begun.
+
+    A new drive may vote only when it has the rows that were written before it got its position. Each `step` reads from
+    the layout which of this node's drives are waiting for that, and copies up to `PAGES` pages of rows to each. For
+    those that have the rows of enough sources, it proposes the next epoch, in which they vote. The proposal carries
+    evidence: which sources were copied, and which epoch each drive has stored. Shards are left to shard repair.
+
+    A change of the system set takes two proposals. The first switches to the new drives when they have the rows, and
+    the second releases the previous drives.
+
+    `step` must be called after every change of the layout, and periodically.
+    """
 
     def __init__(
         self,
@@ -137,6 +170,7 @@ class LayoutChanger:
         self._is_routable = is_routable
         self._own = own
         self._settings = settings
+        # By the receiving drive, the key space, and the epoch in which the change began.
         self._progress: dict[tuple[DriveId, KeySpace, int], SyncProgress] = {}
 
     @property
@@ -145,7 +179,7 @@ class LayoutChanger:
         return sum(progress.pages for progress in self._progress.values())
 
     async def step(self) -> None:
-        """Advances every change for which this node is responsible, as far as is possible now."""
+        """Advances every change for which this node is responsible. What fails is left to the next call."""
         layout = self._agreement.current
         with suppress(ClusterError):  # too early, or no quorum now: the next step tries again
             await self._rebuild_all(layout)
@@ -161,10 +195,10 @@ class LayoutChanger:
     async def _rebuild_all(self, layout: Layout) -> None:
         """Copies some rows to each drive, and lets all positions that have enough take their next step in one epoch."""
         groups: dict[tuple[DriveRef, KeySpace, int], list[Rebuild]] = {}
-        for one in rebuilds_of(layout, self._me):
-            groups.setdefault((one.drive, KeySpace.of(one.target.partition), one.since), []).append(
-                one
-            )
+        # The positions that a drive got in one epoch are copied together, in one pass over each source.
+        for rebuild in rebuilds_of(layout, self._me):
+            key = (rebuild.drive, KeySpace.of(rebuild.target.partition), rebuild.since)
+            groups.setdefault(key, []).append(rebuild)
         ready: list[tuple[Rebuild, set[DriveId]]] = []
         for rebuilds in groups.values():
             with suppress(ClusterError):
@@ -175,12 +209,12 @@ class LayoutChanger:
         epochs = await self._ask_epochs(layout, sources)
         gone = self._layout_drives.find_dropped()
         steps = {
-            one.target: partial(
+            rebuild.target: partial(
                 _give_vote,
-                rebuild=one,
-                evidence=Evidence(epochs=epochs, synced={one.drive.drive: synced}, gone=gone),
+                rebuild=rebuild,
+                evidence=Evidence(epochs=epochs, synced={rebuild.drive.drive: synced}, gone=gone),
             )
-            for one, synced in ready
+            for rebuild, synced in ready
         }
         await self._agreement.propose(self._registers, partial(change_positions, steps=steps))
 
@@ -191,25 +225,24 @@ class LayoutChanger:
         drive = self._layout_drives.drive(rebuilds[0].drive)
         key_space = KeySpace.of(rebuilds[0].target.partition)
         since = rebuilds[0].since
-        report = await Copier(self._registers, key_space, self._settings).ask(
-            drive, ReadHoldings(epoch=layout.epoch)
-        )
+        copier = Copier(self._registers, key_space, self._settings)
+        report = await copier.ask(drive, ReadHoldings(epoch=layout.epoch))
         if not isinstance(report, HoldingsReport):
             return []
-        if any(one.target.partition in report.stale for one in rebuilds):
-            return []  # the rows of an earlier stay are not deleted yet (I31)
-        if SYSTEM in report.stale and any(
-            one.target.partition == layout.system_set for one in rebuilds
-        ):
+        partitions = {rebuild.target.partition for rebuild in rebuilds}
+        if layout.system_set in partitions:
+            partitions.add(SYSTEM)  # the system registers move with this partition
+        # The drive must first delete the rows from an earlier stay, or deleted objects could come back (I31).
+        if not partitions.isdisjoint(report.stale):
             return []
         copied = await self._resume_sync(layout, key_space, drive, rebuilds, since)
         ready = []
-        for one in rebuilds:
-            synced = copied & {ref.drive for ref in one.sources}
-            if one.target.partition == layout.system_set:
-                synced &= await self._resume_sync(layout, KeySpace.SYSTEM, drive, [one], since)
-            if len(synced) >= one.needed:
-                ready.append((one, synced))
+        for rebuild in rebuilds:
+            synced = copied & {ref.drive for ref in rebuild.sources}
+            if rebuild.target.partition == layout.system_set:
+                synced &= await self._resume_sync(layout, KeySpace.SYSTEM, drive, [rebuild], since)
+            if len(synced) >= rebuild.needed:
+                ready.append((rebuild, synced))
         return ready
 
     async def _resume_sync(
@@ -229,11 +262,13 @@ class LayoutChanger:
         if key not in self._progress:
             self._progress[key] = await self._load_progress(checkpoints, key_space, since)
         progress = self._progress[key]
-        sources = tuple(dict.fromkeys(ref for one in rebuilds for ref in one.sources))
-        for ref in sources if key_space is KeySpace.OBJECTS else ():
-            served = [one for one in rebuilds if ref in one.sources]
-            partitions = [one.target.partition for one in served]
-            progress.request_from(ref.drive, partitions, max(one.sources[ref] for one in served))
+        sources = tuple(dict.fromkeys(ref for rebuild in rebuilds for ref in rebuild.sources))
+        if key_space is KeySpace.OBJECTS:
+            for ref in sources:
+                served = [rebuild for rebuild in rebuilds if ref in rebuild.sources]
+                partitions = [rebuild.target.partition for rebuild in served]
+                votes_since = max(rebuild.sources[ref] for rebuild in served)
+                progress.request_from(ref.drive, partitions, votes_since)
         progress.mask = layout.mask
         pages = progress.pages
         synced = await self._sync(key_space, drive, sources, since)
@@ -255,6 +290,7 @@ class LayoutChanger:
     async def _sync(
         self, key_space: KeySpace, drive: Drive, sources: tuple[DriveRef, ...], since: int
     ) -> set[DriveId]:
+        """Copies the next pages of rows to a drive, and returns the sources that have been copied completely."""
         key = (drive.drive_id, key_space, since)
         progress = self._progress.setdefault(key, SyncProgress(since))
         copier = Copier(self._registers, key_space, self._settings)
@@ -267,6 +303,7 @@ class LayoutChanger:
     # -- the system set
 
     async def _change_system_set(self, layout: Layout) -> None:
+        """Proposes the next step of the system set's change. Raises ClusterError if the evidence is insufficient."""
         if layout.system_previous:
             evidence = await self._ask_floors(layout, (*layout.system_previous, *layout.system))
         else:
@@ -289,6 +326,7 @@ class LayoutChanger:
     # -- evidence
 
     async def _ask_floors(self, layout: Layout, refs: Sequence[DriveRef]) -> Evidence:
+        """Asks for the ballot floors of the drives, through which their promises pass to the new system set."""
         drives = [self._layout_drives.drive(ref) for ref in dict.fromkeys(refs)]
         reports = await ask_holdings(self._registers, drives, layout.epoch)
         return Evidence(

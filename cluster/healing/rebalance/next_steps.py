@@ -46,23 +46,19 @@ def plan_endings(
     layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
 ) -> dict[PositionRef, PositionStep]:
     """Cancels the handovers that a drive's absence has stalled, or that are in the way of a rebuild or not wanted."""
-    usable = {one.drive for one in usable_drives(layout)}
+    usable = {entry.drive for entry in usable_drives(layout)}
     steps = dict[PositionRef, PositionStep]()
     for target, position in list_moving(layout):
-        if position.handover == "copying" and position.learner is not None:
-            learner = position.learner.drive
-            partition = layout.partition(target.partition)
-            # A partition of one or two drives cannot accept writes without the learner.
-            is_needed = len(partition.positions) <= 2 or any(
-                states[p.drive] not in VOTING for p in partition.positions
-            )
-            is_stalled = states[learner] not in VOTING and is_needed
-            if (
-                is_stalled
-                or learner not in usable
-                or any(p.drive in dead for p in partition.positions)
-            ):
-                steps[target] = cancelled
+        if position.handover != "copying" or position.learner is None:
+            continue
+        learner = position.learner.drive
+        drives = [member.drive for member in layout.partition(target.partition).positions]
+        # A partition of one or two drives cannot accept writes without the learner.
+        is_needed = len(drives) <= 2 or any(states[drive] not in VOTING for drive in drives)
+        is_stalled = states[learner] not in VOTING and is_needed
+        blocks_rebuild = any(drive in dead for drive in drives)
+        if is_stalled or learner not in usable or blocks_rebuild:
+            steps[target] = cancelled
     return steps
 
 
@@ -138,7 +134,9 @@ def find_movable(
 
 def is_whole(partition: Partition, states: Mapping[DriveId, DriveState]) -> bool:
     """Returns whether a partition is settled, and all its drives vote."""
-    return partition.is_settled and all(states[one.drive] in VOTING for one in partition.positions)
+    return partition.is_settled and all(
+        states[position.drive] in VOTING for position in partition.positions
+    )
 
 
 def _awaits_resize(layout: Layout, partition: Partition) -> bool:
@@ -161,20 +159,18 @@ def plan_wave(
     for target, learner in movable.items():
         partition = layout.partition(target.partition)
         report = reports.get(learner.drive)
-        others = [reports.get(one.drive) for one in partition.positions]
+        others = [reports.get(position.drive) for position in partition.positions]
         if target.partition in moving or report is None or target.partition in report.stale:
             continue
         # Until the drives have tagged their rows, their totals need all parts of a split partition in one place.
-        if target.partition == layout.system_set or any(
-            one is None or one.has_old_tags for one in others
-        ):
+        are_tagged = all(other is not None and not other.has_old_tags for other in others)
+        if target.partition == layout.system_set or not are_tagged:
             continue
         size = inventory.position_bytes(partition)
         usage = inventory.usage.get(learner.drive)
-        if (
-            usage is not None
-            and incoming[learner.drive] + size <= usage.available - _MARGIN * usage.total
-        ):
+        if usage is None:
+            continue
+        if incoming[learner.drive] + size <= usage.available - _MARGIN * usage.total:
             incoming[learner.drive] += size
             moving.add(target.partition)
             steps[target] = _begin_for(learner)
@@ -202,8 +198,8 @@ def plan_system_change(
     if layout.system_set == SYSTEM:
         return _move_system_set(layout, avoid, dead) if is_system_set_leaving(layout) else None
     positions = layout.partition(layout.system_set).positions
-    is_moving = any(one.learner and one.drive not in avoid for one in positions)
-    if not all(one.voting for one in positions) or not (is_moving or layout.code_change):
+    is_moving = any(position.learner and position.drive not in avoid for position in positions)
+    if not all(position.voting for position in positions) or not (is_moving or layout.code_change):
         return None
     if len(positions) <= MAX_SYSTEM_DRIVES:
         return list_system_drives
@@ -214,7 +210,8 @@ def _move_system_set(
     layout: Layout, avoid: Collection[DriveId], dead: Collection[DriveId]
 ) -> Callable[[Layout], Layout] | None:
     """Returns None while a drive that may only be restarting would make the new system set weaker (I34)."""
-    size, ideal_size = (find_system_size(layout, down, must_move=True) for down in (avoid, ()))
+    size = find_system_size(layout, avoid, must_move=True)
+    ideal_size = find_system_size(layout, (), must_move=True)
     if size is None or ideal_size is None:
         return None
     new = placement_tolerates(layout, choose_system_drives(layout, size, avoid))

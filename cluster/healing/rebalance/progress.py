@@ -72,16 +72,13 @@ def measure_moves(before: MoveProgress, inventory: Inventory) -> MoveProgress:
     layout = inventory.layout
     statuses = inventory.statuses
     since = before.since or layout.epoch
-    positions = [position for one in layout.partitions for position in one.positions]
+    positions = [position for partition in layout.partitions for position in partition.positions]
+    receivers = [position.drive for position in positions if not position.data_complete]
     queues = {
-        one.drive: status.missing_shards
-        for one in positions
-        if not one.data_complete and (status := statuses.get(one.drive)) and status.missing_shards
+        drive: statuses[drive].missing_shards or 0 for drive in receivers if drive in statuses
     }
     longest = {
-        one.drive: max(queues.get(one.drive, 0), before.longest_queues.get(one.drive, 0))
-        for one in positions
-        if not one.data_complete
+        drive: max(queues.get(drive, 0), before.longest_queues.get(drive, 0)) for drive in receivers
     }
 
     def find_done(position: Position) -> float:
@@ -97,9 +94,11 @@ def measure_moves(before: MoveProgress, inventory: Inventory) -> MoveProgress:
         for position in partition.positions:
             done = find_done(position)
             moved += size * done
-            left += size * (
-                (position.learner is not None) + (not position.data_complete) * (1 - done)
-            )
+            # A position can be incomplete from one move while the next is already planned.
+            moves_left = 0.0 if position.data_complete else 1 - done
+            if position.learner is not None:
+                moves_left += 1
+            left += size * moves_left
     obstacle = _find_obstacle(inventory, positions)
     return MoveProgress(since, round(moved), round(left), 0, obstacle, longest)
 
@@ -108,18 +107,18 @@ def measure_recoding(before: RecodingProgress, inventory: Inventory) -> Recoding
     """Returns the progress, without a rate. It stays as `before` while a drive has not counted its bodies. Pure."""
     layout = inventory.layout
     reports = [inventory.reports.get(drive) for drive in list_witnesses(layout)]
-    counted = [one for one in reports if one is not None and one.outdated_bytes >= 0]
+    counted = [report for report in reports if report is not None and report.outdated_bytes >= 0]
     if before.since != layout.code_since:
         before = RecodingProgress()
     if len(counted) < len(reports):
         return before
-    left = sum(r.outdated_bytes for r in counted)
-    stuck = sum(r.stuck for r in counted)
+    left = sum(report.outdated_bytes for report in counted)
+    stuck = sum(report.stuck for report in counted)
     return RecodingProgress(layout.code_since, max(before.total_bytes, left), left, 0, stuck)
 
 
 def _find_obstacle(inventory: Inventory, positions: Collection[Position]) -> Obstacle:
-    receivers = {one.receiver for one in positions if not one.is_settled}
+    receivers = {position.receiver for position in positions if not position.is_settled}
     if receivers and all(inventory.state_of(drive) in FULL for drive in receivers):
         return "space"
     if receivers:
@@ -127,7 +126,7 @@ def _find_obstacle(inventory: Inventory, positions: Collection[Position]) -> Obs
     states = {ref.drive: inventory.state_of(ref.drive) for ref in inventory.refs}
     if not (movable := find_movable(inventory.layout, states)):
         return "drives" if SafeSteps(inventory.layout).can_move() else ""
-    is_cleaning = any(one.stale or one.has_old_tags for one in inventory.reports.values())
+    is_cleaning = any(report.stale or report.has_old_tags for report in inventory.reports.values())
     is_tied = inventory.layout.system_set in {target.partition for target in movable}
     return "" if is_cleaning or is_tied or plan_wave(inventory, movable) else "space"
 
@@ -144,8 +143,8 @@ class _Rate:
             self._samples.clear()
             return 0
         self._samples.append((trio.current_time(), done_bytes))
-        (first_time, first_bytes) = self._samples[0]
-        (time, done) = self._samples[-1]
+        first_time, first_bytes = self._samples[0]
+        time, done = self._samples[-1]
         if len(self._samples) > _STALLED_SAMPLES and self._samples[-_STALLED_SAMPLES][1] >= done:
             return 0
         seconds = time - first_time
@@ -169,7 +168,9 @@ class MoveRecorder:
         while True:
             await trio.sleep(_PERIOD_SECONDS)
             if not self._rebalancer.is_acting:
-                self._last, self._moving, self._recoding = None, _Rate(), _Rate()
+                self._last = None
+                self._moving = _Rate()
+                self._recoding = _Rate()
                 continue
             with suppress(ClusterError):  # no quorum: the next round tries again
                 await self._record()

@@ -160,7 +160,7 @@ class Rebalancer:
         return list(dict.fromkeys((*layout.named_drives.values(), *reported)))
 
     async def take_inventory(self) -> Inventory:
-        """Measures all drives of the cluster."""
+        """Measures all drives of the cluster, which takes up to ten seconds. Silent drives have no report."""
         return await take_inventory(self._registers, self._drives, self.known_drives())
 
     async def list_drives(self) -> None:
@@ -220,35 +220,44 @@ class Rebalancer:
     async def _update_list(self, layout: Layout) -> None:
         """Lists new drives once no more have come for a while, because nodes and drives are often added together."""
         now = trio.current_time()
-        new = {ref for ref in self.known_drives() if ref.drive not in layout.entries}
-        due = {
-            *layout.all_drives(),
-            *(ref for ref in new if ref.node in layout.successors.values()),
-        }
-        # Without parity, each further drive makes a loss more likely, so the operator decides about it.
+        unlisted = {ref for ref in self.known_drives() if ref.drive not in layout.entries}
+        # These drives are listed without delay, because they are to replace a node or already hold positions.
+        urgent = {ref for ref in unlisted if ref.node in layout.successors.values()}
+        urgent.update(layout.all_drives())
         is_leaving = len(usable_drives(layout)) < len(layout.drives)
+        # Without parity, each further drive makes a loss more likely, so the operator decides about it.
         if not is_leaving and not layout.target_code.m:
-            new &= due
-        if new != self._new[0]:
-            self._new = set(new), now
-        if self._is_held or now < self._new[1] + self._settings.grow_after_seconds:
-            new &= due
-        has_dropped = any(
+            unlisted &= urgent
+        ready = unlisted & urgent if self._must_wait(unlisted, now) else unlisted
+        has_dropped = self._has_dropped_drives(layout)
+        if not ready and not has_dropped and now < self._measured_at + _MEASURE_SECONDS:
+            return
+        await probe_retired_drives(layout, self._drives)
+        inventory = await self.take_inventory()
+        self._measured_at = now
+        entries = inventory.entries()
+        optional = [entry for entry in entries if entry.ref in ready - urgent]
+        check = partial(would_shrink, inventory, optional)
+        if optional and not is_leaving and await self._runtime.offload(check):
+            self._held = (self._new[0], layout.drives)
+            ready &= urgent
+        await self._list(
+            [entry for entry in entries if entry.ref in ready or entry.drive in layout.entries]
+        )
+
+    def _must_wait(self, unlisted: set[DriveRef], now: float) -> bool:
+        """Takes note of the unlisted drives, and returns whether they wait for further ones or for an operator."""
+        if unlisted != self._new[0]:
+            self._new = set(unlisted), now
+        _, unchanged_since = self._new
+        return self._is_held or now < unchanged_since + self._settings.grow_after_seconds
+
+    def _has_dropped_drives(self, layout: Layout) -> bool:
+        """Returns whether a drive that its node has dropped must yet be marked as retiring, or can leave the list."""
+        return any(
             layout.entries[drive].state != "retiring" or not layout.positions_of(drive)
             for drive in self._drives.find_dropped() & layout.entries.keys()
         )
-        if new or has_dropped or now >= self._measured_at + _MEASURE_SECONDS:
-            await probe_retired_drives(layout, self._drives)
-            self._measured_at, inventory = now, await self.take_inventory()
-            entries = inventory.entries()
-            added = [one for one in entries if one.ref in new - due]
-            check = partial(would_shrink, inventory, added)
-            if added and not is_leaving and await self._runtime.offload(check):
-                self._held = (self._new[0], layout.drives)
-                new = new & due
-            await self._list(
-                [one for one in entries if one.ref in new or one.drive in layout.entries]
-            )
 
     async def _list(self, entries: Collection[DriveEntry]) -> None:
         change = partial(list_drives, entries=entries, dropped=self._drives.find_dropped())
@@ -266,9 +275,9 @@ class Rebalancer:
         """Takes back the failed drives that respond, and marks overdue ones as failed if others can replace them."""
         given_up = layout.given_up
         failed = (
-            one.drive
-            for one in layout.drives
-            if one.state == "failed" and one.node not in layout.excluded
+            entry.drive
+            for entry in layout.drives
+            if entry.state == "failed" and entry.node not in layout.excluded
         )
         if returned := [drive for drive in failed if drive not in down and drive not in given_up]:
             await self._agreement.propose(
@@ -277,44 +286,57 @@ class Rebalancer:
             return
         absent = self._list_absent(layout)
         spared = [
-            one.node for one in layout.nodes if one.in_maintenance or self._in_maintenance(one.node)
+            entry.node
+            for entry in layout.nodes
+            if entry.in_maintenance or self._in_maintenance(entry.node)
         ]
         overdue = tuple(find_overdue(layout, absences, absent, spared, self._settings, replaced))
         if not overdue or self.is_paused:
             self._refusal = None
             return
-        is_known = self._refusal is not None and self._refusal.drives == overdue
-        if (
-            is_known
-            and layout.drives == self._refused_with
-            and trio.current_time() < self._refused_at + _RETRY_SECONDS
-        ):
-            return
+        if not self._was_just_refused(layout, overdue):
+            await self._mark_failed(layout, overdue)
+
+    def _was_just_refused(self, layout: Layout, overdue: tuple[DriveId, ...]) -> bool:
+        """Returns whether the same drives were recently found irreplaceable. Finding that out takes seconds."""
+        if self._refusal is None or self._refusal.drives != overdue:
+            return False
+        is_recent = trio.current_time() < self._refused_at + _RETRY_SECONDS
+        return is_recent and layout.drives == self._refused_with
+
+    async def _mark_failed(self, layout: Layout, overdue: tuple[DriveId, ...]) -> None:
+        """Marks all overdue drives as failed if the others can replace them, or else the first that they can."""
         inventory = await self.take_inventory()
-        for drives in dict.fromkeys((overdue, *((drive,) for drive in overdue[:_TRIED_ALONE]))):
+        singles = [(drive,) for drive in overdue[:_TRIED_ALONE]]
+        for drives in dict.fromkeys([overdue, *singles]):
             shortage = await self._runtime.offload(partial(find_shortage, inventory, drives))
             if shortage is None:
                 await self._agreement.propose(
                     self._registers, partial(set_drive_state, drives=drives, state="failed")
                 )
                 return
-            if drives == overdue and self._refusal != (
-                refusal := RebuildRefused(overdue, shortage.describe())
-            ):
-                self._refusal = refusal
-                self._runtime.emit(refusal)
-        self._refused_at, self._refused_with = trio.current_time(), layout.drives
+            if drives == overdue:
+                refusal = RebuildRefused(overdue, shortage.describe())
+                if refusal != self._refusal:
+                    self._refusal = refusal
+                    self._runtime.emit(refusal)
+        self._refused_at = trio.current_time()
+        self._refused_with = layout.drives
 
     # -- moves
 
     async def _plan(self, layout: Layout) -> None:
         """Runs the planner if the disks have changed, a planned move cannot be made, or all moves have ended."""
         disks = disks_of(layout)
-        positions = [position for one in layout.representatives for position in one.positions]
-        if any(one.drive not in layout.entries for one in positions):
+        positions = [
+            position for partition in layout.representatives for position in partition.positions
+        ]
+        if any(position.drive not in layout.entries for position in positions):
             return  # they are listed first
         usable = {disk.id for disk in disks}
-        is_stranded = any(one.drive not in usable and one.learner is None for one in positions)
+        is_stranded = any(
+            position.drive not in usable and position.learner is None for position in positions
+        )
         needs_plan = is_stranded or _has_impossible_move(layout, usable)
         given = tuple(disks), layout.code_change
         situation = given, not layout.has_moves, layout.epoch if needs_plan else 0
@@ -333,7 +355,9 @@ class Rebalancer:
         self, layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
     ) -> None:
         steps = plan_endings(layout, states, dead)
-        switched = [target for target, one in list_moving(layout) if one.handover == "switched"]
+        switched = [
+            target for target, position in list_moving(layout) if position.handover == "switched"
+        ]
         drives = {
             drive.drive_id: drive
             for target in switched
@@ -393,11 +417,10 @@ class Rebalancer:
 def _has_impossible_move(layout: Layout, usable: Collection[bytes]) -> bool:
     """Returns whether a learner is not usable any more, or holds another position of its partition and stays there."""
     for partition in layout.representatives:
-        staying = {one.drive for one in partition.positions if one.handover != "copying"}
-        waiting = (one.learner for one in partition.positions if one.handover != "copying")
-        if any(
-            one is not None and (one.drive in staying or one.drive not in usable) for one in waiting
-        ):
+        staying = [position for position in partition.positions if position.handover != "copying"]
+        staying_drives = {position.drive for position in staying}
+        learners = [position.learner.drive for position in staying if position.learner is not None]
+        if any(learner in staying_drives or learner not in usable for learner in learners):
             return True
     return False
 

@@ -17,9 +17,8 @@ from cluster.topology.planning import disks_of, present_assignment, with_target_
 from cluster.topology.tolerance import Tolerance, tolerates, weakest
 
 FULL_FRACTION = 0.95  # the fraction of the usable space that the data may fill afterwards
-_LEAST_KEPT = (
-    0.5  # the fraction of the usable space that new drives must leave, unless an operator agrees
-)
+# The fraction of the usable space that new drives must leave, unless an operator agrees.
+_LEAST_KEPT = 0.5
 
 
 def find_shortage(
@@ -35,7 +34,10 @@ def find_shortage(
     if keeps_tolerance:
         with suppress(ShortageError):  # it has too few drives for its new code already
             keep = _find_tolerance_to_keep(inventory)
-            if any(one.drive in leaving and one.node in layout.successors for one in layout.drives):
+            if any(
+                entry.drive in leaving and entry.node in layout.successors
+                for entry in layout.drives
+            ):
                 # A successor in another zone protects the data better than a node that is gone.
                 keep = replace(keep, read_zones=0, write_zones=0)
     rest = [disk for disk in disks_of(layout) if disk.id not in leaving]
@@ -48,8 +50,8 @@ def find_shortage(
         staying = replace(
             layout,
             drives=tuple(
-                replace(one, state="retiring") if one.drive in leaving else one
-                for one in layout.drives
+                replace(entry, state="retiring") if entry.drive in leaving else entry
+                for entry in layout.drives
             ),
         )
         if becomes_dependent(layout, expect_layout(staying, with_target_code(layout, assignment))):
@@ -83,7 +85,8 @@ def would_shrink(inventory: Inventory, new: Collection[DriveEntry]) -> bool:
     assignment = present_assignment(layout)
     more = [*disks, *disks_of(layout, list(new))]
     try:
-        before, after = (usable_bytes(some, assign(some, assignment)) for some in (disks, more))
+        before = usable_bytes(disks, assign(disks, assignment))
+        after = usable_bytes(more, assign(more, assignment))
     except ShortageError:
         return False  # the store needs any drive that it can get
     return after < min(before, max(_LEAST_KEPT * before, inventory.user_bytes / FULL_FRACTION))
