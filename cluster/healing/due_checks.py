@@ -45,13 +45,12 @@ async def read_due_checks(
     for drive in drives:
         if drive.reference_checks is None:
             continue
-        found: list[DueCheck] = []
+        page: list[DueCheck] = []
         with suppress(DriveError), trio.move_on_after(CHECKS_TIMEOUT_SECONDS):
             # A drive that fails or is busy keeps its checks for the next round.
-            found = await drive.reference_checks.due(kind)
-        for due in found:
-            bodies.setdefault(due.check.data_id, DueBody(due.check)).add(
-                drive.reference_checks, due
-            )
-        more = more or len(found) == CHECKS_AT_A_TIME
+            page = await drive.reference_checks.due(kind)
+        for due in page:
+            body = bodies.setdefault(due.check.data_id, DueBody(due.check))
+            body.add(drive.reference_checks, due)
+        more = more or len(page) == CHECKS_AT_A_TIME
     return list(bodies.values()), more

@@ -29,47 +29,47 @@ async def read_parts(
         UnavailableError: Versions moved during the search, or a part list could not be read.
         CorruptError: Every copy of a part list is corrupt.
     """
-    found = await _own_parts(registers, ref, state)
-    if state.spilled is None or _has_all(found, wanted):
-        return found
+    parts = await _own_parts(registers, ref, state)
+    if state.spilled is None or _has_all(parts, wanted):
+        return parts
     # A version is usually committed soon after its data id was generated, so the search starts at that time.
     soon = max(map(data_id_hlc, wanted)) + _LONG_PUT_MS
     first, stop = spills_from(ref.row)
     middle, _ = spills_from(ref.row, Ballot(min(soon, MAX_HLC), 0, 0).pack())
     for low, high in ((middle, stop), (first, middle)):
         cursor: RowKey | None = low
-        while cursor is not None and not _has_all(found, wanted):
+        while cursor is not None and not _has_all(parts, wanted):
             span = Span(start=cursor, stop=high, bucket_epoch=ref.bucket_epoch, owner=ref.row)
             rows, cursor = await Scanner(registers).scan(span, _SPILLS_AT_A_TIME, only_live=False)
             for row in rows:
                 if row.state is not None:
                     spill = RegisterRef(row.row, ref.bucket_epoch)
-                    found += await _own_parts(registers, spill, row.state)
-    if not _has_all(found, wanted) and (await registers.read(ref)).state.spilled != state.spilled:
+                    parts += await _own_parts(registers, spill, row.state)
+    if not _has_all(parts, wanted) and (await registers.read(ref)).state.spilled != state.spilled:
         raise UnavailableError("versions of the key moved during the search")
-    return found
+    return parts
 
 
-def _has_all(found: Collection[Part], wanted: Collection[DataId]) -> bool:
-    return {part.data_id for part in found}.issuperset(wanted)
+def _has_all(parts: Collection[Part], wanted: Collection[DataId]) -> bool:
+    return {part.data_id for part in parts}.issuperset(wanted)
 
 
 async def _own_parts(registers: RegisterClient, ref: RegisterRef, state: KeyState) -> list[Part]:
-    found = [part for version in state.versions for part in version.parts]
+    parts = [part for version in state.versions for part in version.parts]
     for version in state.versions:
         if version.body is not None and version.body.count:
             data = await registers.read_body(ref, version.body)
             if data is None:
                 raise UnavailableError("a part list cannot be read")
-            found += decode_parts(data)
-    return found
+            parts += decode_parts(data)
+    return parts
 
 
 async def read_open_parts(
     registers: RegisterClient, ref: RegisterRef, state: KeyState
 ) -> list[Part]:
     """Returns all parts of the open uploads in a chosen state. Raises QuorumError."""
-    found: list[Part] = []
+    parts: list[Part] = []
     bucket = bucket_of(ref.row)
     for upload in state.uploads:
         cursor: RowKey | None = part_row(bucket, upload.upload_id, 0)
@@ -78,8 +78,10 @@ async def read_open_parts(
             span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
             rows, cursor = await Scanner(registers).scan(span, MAX_PART_NUMBER)
             states = [row.state for row in rows if row.state is not None]
-            found += [part for state in states for v in state.versions for part in v.parts]
-    return found
+            parts += [
+                part for state in states for version in state.versions for part in version.parts
+            ]
+    return parts
 
 
 async def find_queued_part(registers: RegisterClient, repair: MissingShard) -> Part | None:
@@ -121,7 +123,7 @@ async def decide_bodies(
             verdicts = await decide(chosen)
     except StaleBucketError:  # background work gets this only for deleted buckets
         return [BodyVerdict.COLLECT] * len(checks)
-    return [BodyVerdict.LATER if v is BodyVerdict.FENCE else v for v in verdicts]
+    return [BodyVerdict.LATER if verdict is BodyVerdict.FENCE else verdict for verdict in verdicts]
 
 
 def _may_be_a_copy(check: ReferenceCheck, verdict: BodyVerdict) -> bool:
@@ -139,7 +141,8 @@ async def _fence_spills(registers: RegisterClient, ref: RegisterRef) -> None:
         rows, cursor = await Scanner(registers).scan(span, _SPILLS_AT_A_TIME, only_live=False)
         for row in rows:
             state = row.state
-            if state is not None and (
-                state.names_data or any(v.tiered or v.external for v in state.versions)
-            ):
+            if state is None:
+                continue
+            has_remote_data = any(version.tiered or version.external for version in state.versions)
+            if state.names_data or has_remote_data:
                 await registers.confirm(healing_ref(row.row), rewrite=True)

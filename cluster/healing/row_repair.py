@@ -49,7 +49,11 @@ _Work: TypeAlias = Callable[[_T], Awaitable[bool | None]]
 
 
 class Copier(msgspec.Struct, frozen=True):
-    """Copies rows between the drives of one key space."""
+    """Copies rows between the drives of one key space.
+
+    It has no state, and uses the layout that is current at each call. A request times out after
+    `settings.round_seconds`.
+    """
 
     registers: RegisterClient
     key_space: KeySpace
@@ -69,12 +73,15 @@ class Copier(msgspec.Struct, frozen=True):
         if self.key_space is KeySpace.SYSTEM:
             return [SYSTEM]
         held = find_positions(self.registers.layout(), drive)
-        return [one.partition for one in held]
+        return [target.partition for target in held]
 
     def peers_of(self, drive: DriveId) -> list[Drive]:
-        """Returns the other drives of those partitions."""
-        members = (self.registers.members_of(one).drives for one in self.partitions_of(drive))
-        peers = {peer.drive_id: peer for some in members for peer in some}
+        """Returns the drives that share a partition of the key space with a drive, whatever their state."""
+        peers = {
+            peer.drive_id: peer
+            for partition in self.partitions_of(drive)
+            for peer in self.registers.members_of(partition).drives
+        }
         return [peer for peer in peers.values() if peer.drive_id != drive]
 
     async def ask(self, drive: Drive, request: Request) -> Reply | None:
@@ -133,13 +140,16 @@ class Copier(msgspec.Struct, frozen=True):
             key_space=self.key_space,
         )
         replies = await self.ask_each([(drive, request) for drive in members.drives])
-        pages = [one for one in replies if isinstance(one, SyncPage)]
+        pages = [reply for reply in replies if isinstance(reply, SyncPage)]
         return pages if len(pages) == len(replies) else None
 
     async def is_record_lost(self, row: RowKey) -> bool:
-        """Returns whether every copy of a row is corrupt."""
-        copies = [one for page in await self.survey(row) or () for one in page.rows]
-        return bool(copies) and all(one.ballot is None for one in copies)
+        """Returns whether every copy of a row is corrupt. It returns False if a drive does not respond."""
+        pages = await self.survey(row)
+        if pages is None:
+            return False
+        copies = [copy for page in pages for copy in page.rows]
+        return bool(copies) and all(copy.ballot is None for copy in copies)
 
     async def is_body_lost(self, row: RowKey, body: BodyRef) -> bool:
         """Returns whether every drive of a row answers that it lacks a body row of the chosen state.
@@ -150,15 +160,16 @@ class Copier(msgspec.Struct, frozen=True):
         members = self.registers.members_for(ref)
         request = ReadBody(row=row, body=body.id, epoch=members.epoch)
         replies = await self.ask_each([(drive, request) for drive in members.drives])
-        if not all(isinstance(one, Body) and one.data is None for one in replies):
+        if not all(isinstance(reply, Body) and reply.data is None for reply in replies):
             return False
         is_needed = body.id in (await self.registers.read(ref)).state.body_ids()
         return is_needed and self.epoch == members.epoch
 
     async def _find_lost_inline(self, message: Install) -> tuple[BodyId, ...]:
         """Returns the value of `Install.lost`. A part list is never left out, because its shards would not move."""
-        inline = [one.body for one in message.state.versions if one.body and not one.body.count]
-        return tuple([one.id for one in inline if await self.is_body_lost(message.row, one)])
+        bodies = [version.body for version in message.state.versions if version.body]
+        inline = [body for body in bodies if not body.count]
+        return tuple([body.id for body in inline if await self.is_body_lost(message.row, body)])
 
     async def install_chosen(
         self, target: Drive, row: RowKey, *, was_chosen: Ballot | None = None
@@ -169,29 +180,32 @@ class Copier(msgspec.Struct, frozen=True):
         drive does not need it. Without `was_chosen` nothing can be concluded, because the row may be about to be
         chosen.
         """
-        found = await self._read_chosen(target, row)
-        if found is None:
+        chosen = await self._read_chosen(target, row)
+        if chosen is None:
             return False
-        if found.ballot == BALLOT_ZERO:
+        if chosen.ballot == BALLOT_ZERO:
             if was_chosen is None:
                 return True
-            unneeded = DropUnneeded(rows=[RowAt(row, was_chosen)], epoch=found.epoch)
+            unneeded = DropUnneeded(rows=[RowAt(row, was_chosen)], epoch=chosen.epoch)
             return isinstance(await self.ask(target, unneeded), Done)
-        if was_chosen is not None and found.ballot < was_chosen:
+        if was_chosen is not None and chosen.ballot < was_chosen:
             # Only drives that a forced recovery gave up had that state. A fresh ballot outranks it.
             await self.registers.confirm(healing_ref(row), rewrite=True)
             return True
-        return await self.install(target, found)
+        return await self.install(target, chosen)
 
     async def decide_row(self, target: Drive, row: RowKey, ballot: Ballot) -> None:
         """Decides a state that a drive accepted at `ballot` without receiving LEARN. Raises ClusterError.
 
         Afterwards, either that state or a newer one is chosen. The drive keeps the row listed until it learns which.
         """
-        found = await self._read_chosen(target, row)
-        if found is not None and found.ballot >= ballot:
-            await self.install(target, found)
-        elif found is not None:  # a fresh ballot either adopts that state or outranks it
+        chosen = await self._read_chosen(target, row)
+        if chosen is None:
+            return
+        if chosen.ballot >= ballot:
+            await self.install(target, chosen)
+        else:
+            # A fresh ballot either adopts the accepted state or outranks it.
             await self.registers.confirm(healing_ref(row), rewrite=True)
 
     async def _read_chosen(self, target: Drive, row: RowKey) -> Install | None:
@@ -258,7 +272,7 @@ class Copier(msgspec.Struct, frozen=True):
         )
         reply = await self.ask(target, again)
         await self.ask(target, Learn(row=row, ballot=register.ballot, key_space=self.key_space))
-        # a rebuilding drive replies this even if it stored the row
+        # A rebuilding drive gives this reply even if it has stored the row.
         if isinstance(reply, NotVoting):
             missing_rows = await self.missing_rows(target, self.settings.rows)
             return missing_rows is not None and all(
@@ -277,18 +291,16 @@ class Copier(msgspec.Struct, frozen=True):
         ref = healing_ref(row)
         bodies = dict(have)
         for version in state.versions:
-            if (
-                version.body is not None
-                and version.body.id not in bodies
-                and version.body.id not in without
-            ):
-                try:
-                    data = await self.registers.read_body(ref, version.body)
-                except CorruptError:
-                    return None
-                if data is None:
-                    return None
-                bodies[version.body.id] = data
+            body = version.body
+            if body is None or body.id in bodies or body.id in without:
+                continue
+            try:
+                data = await self.registers.read_body(ref, body)
+            except CorruptError:
+                return None
+            if data is None:
+                return None
+            bodies[body.id] = data
         return bodies
 
 

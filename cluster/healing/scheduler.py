@@ -3,6 +3,7 @@
 Each loop runs bounded rounds with delays between them, because background work must not slow down client requests.
 """
 
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -131,7 +132,7 @@ class Healing:
 
     async def _change_layout(self) -> None:
         """Advances layout changes: continuously while rows are being copied, and otherwise with exponential backoff."""
-        driver = self.layout_changer
+        changer = self.layout_changer
         longest = self._settings.layout_change_seconds
         pause = longest
         while True:
@@ -139,9 +140,9 @@ class Healing:
                 await self._agreement.wait_changed()
             begun = trio.current_time()
             layout = self._agreement.current
-            pages = driver.copied_pages
-            await driver.step()
-            if driver.copied_pages > pages:
+            pages = changer.copied_pages
+            await changer.step()
+            if changer.copied_pages > pages:
                 pause = self._delay_since(begun)
             elif waiting.cancelled_caught and self._agreement.current is layout:
                 pause *= 2
@@ -197,13 +198,14 @@ class Healing:
         ]
         behind = {key_space for key_space in dict(voting) if not self._is_in_sync(key_space)}
         self._rounds += 1
-        await for_each([one for one in voting if one[0] in behind], self._settings.at_once, work)
+        targets = [(key_space, drive) for key_space, drive in voting if key_space in behind]
+        await for_each(targets, self._settings.at_once, work)
         return 0.0 if has_more else None
 
     async def _refill_lost_ranges(self) -> float | None:
         """Advances each range of rows that a drive of this node has lost."""
         has_advanced = False
-        for drive in [one.lost_rows for one in self._own().values() if one.lost_rows]:
+        for drive in [hosted.lost_rows for hosted in self._own().values() if hosted.lost_rows]:
             for lost in drive.losses().ranges:
                 with suppress(ClusterError, DriveError):  # other ranges may have other sources
                     await refill_page(self._registers, self._settings, drive, lost)
@@ -214,7 +216,7 @@ class Healing:
         """Returns whether this node has all drives of a key space, and none of them has missed a row."""
         own = self._own()
         members = self._registers.directory.of_key_space(key_space).drives
-        return all(one.drive_id in own and own[one.drive_id].is_in_sync for one in members)
+        return all(drive.drive_id in own and own[drive.drive_id].is_in_sync for drive in members)
 
     async def _scan_rows(self) -> float | None:
         """Continues the anti-entropy scan of each drive. The first drive of a partition purges its tombstones."""
@@ -231,9 +233,9 @@ class Healing:
                 self._scans[drive.drive_id, key_space] = scan
             layout = self._agreement.current
             leads = {
-                one
-                for one in copier.partitions_of(drive.drive_id)
-                if self._first_of(voters_of(layout, one).refs) == drive.drive_id
+                partition
+                for partition in copier.partitions_of(drive.drive_id)
+                if self._first_of(voters_of(layout, partition).refs) == drive.drive_id
             }
             after_ms = self._settings.purge_after_ms
             may_sleep = self._may_sleep()
@@ -248,17 +250,17 @@ class Healing:
 
         This reads every bucket record, so it runs rarely.
         """
-        found = []
+        fences_by_drive = []
         for key_space, drive in self._held_key_spaces():
             if key_space is KeySpace.OBJECTS and drive.state in VOTING:
                 copier = Copier(self._registers, key_space, self._settings)
                 await copy_fences(copier, drive, self._peers(copier, drive))
-                found.append((copier, drive, await fences_of_live_buckets(copier, drive)))
+                fences_by_drive.append((copier, drive, await fences_of_live_buckets(copier, drive)))
         if self._agreement.current.is_gc_paused:
             return
-        fenced = {fence.bucket for _, _, fences in found for fence in fences}
+        fenced = {fence.bucket for _, _, fences in fences_by_drive for fence in fences}
         deleted = await find_deleted_buckets(self._registers, fenced)
-        for copier, drive, fences in found:
+        for copier, drive, fences in fences_by_drive:
             await mark_deleted_buckets(copier, drive, fences, deleted)
         await self._drop_old_fences()
 
@@ -276,11 +278,11 @@ class Healing:
                 continue
             group = frozenset(refs)
             drives = [self._layout_drives.drive(ref) for ref in refs]
-            found = await find_vanished_buckets(copier, layout, drives)
+            vanished_now = await find_vanished_buckets(copier, layout, drives)
             before = earlier.get(group, VanishedBuckets())
-            vanished = replace(before, buckets=before.buckets & found.buckets)
+            vanished = replace(before, buckets=before.buckets & vanished_now.buckets)
             if not vanished.buckets:
-                self._vanished[group] = found
+                self._vanished[group] = vanished_now
             elif (
                 self._registers.clock.tick().hlc
                 <= vanished.ceiling_ms + self._settings.purge_after_ms
@@ -297,12 +299,12 @@ class Healing:
     ) -> list[Drive]:
         """Returns the peers to ask for hints in this round: a few in turn, and those whose hints are being read."""
         peers = self._peers(copier, drive)
-        (start, _) = span_of(copier.key_space)
-        turns = -(-len(peers) // _PEERS_PER_ROUND)
+        start, _ = span_of(copier.key_space)
+        turns = math.ceil(len(peers) / _PEERS_PER_ROUND)
         return [
             peer
-            for at, peer in enumerate(peers)
-            if at % turns == self._rounds % turns or cursors.get(peer.drive_id, start) != start
+            for index, peer in enumerate(peers)
+            if index % turns == self._rounds % turns or cursors.get(peer.drive_id, start) != start
         ]
 
     def _first_of(self, refs: Sequence[DriveRef]) -> DriveId | None:

@@ -85,5 +85,7 @@ def is_settled(layout: Layout, partition: PartitionId) -> bool:
         if layout.system_set == SYSTEM:
             return True
         partition = layout.system_set
-    found = layout.partition(partition)
-    return not found.has_joint_quorum and all(one.voting for one in found.positions)
+    placement = layout.partition(partition)
+    return not placement.has_joint_quorum and all(
+        position.voting for position in placement.positions
+    )

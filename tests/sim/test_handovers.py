@@ -309,7 +309,7 @@ MUTANTS = {
     ),
     "tombstones are purged during a handover": (
         deletion_that_the_learner_misses,
-        lambda: edited(healing_settings.is_settled, "not found.has_joint_quorum and ", ""),
+        lambda: edited(healing_settings.is_settled, "not placement.has_joint_quorum and ", ""),
         "I31",
     ),
     "the fence of a bucket is not copied": (

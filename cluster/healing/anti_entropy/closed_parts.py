@@ -48,7 +48,7 @@ async def drop_closed_parts(
         ref = healing_ref(owner)
         reading = await copier.registers.read(ref)
         still_open = {upload.upload_id for upload in reading.state.uploads}
-        closed = [s for s in by_owner[owner] if part_upload(s.row) not in still_open]
+        closed = [part for part in by_owner[owner] if part_upload(part.row) not in still_open]
         if closed and await _knows_chosen(copier, drive, ref, reading.ballot):
             unneeded.extend(closed)
             closed_at[owner] = reading.ballot
@@ -82,8 +82,8 @@ async def _drop_on_others(
             await copier.ask(drive, DropUnneeded(rows=rows, epoch=copier.epoch))
 
     others = [
-        (drive, some)
-        for drives, some in group_by_drives(copier.registers, parts, only_voters=True)
+        (drive, shared_parts)
+        for drives, shared_parts in group_by_drives(copier.registers, parts, only_voters=True)
         for drive in drives
         if drive.drive_id != own.drive_id and drive.state in VOTING
     ]

@@ -110,10 +110,10 @@ async def _copy_page(copier: Copier, drive: Drive, source: Drive, progress: Sync
     start, stop = span_of(copier.key_space)
     cursor = progress.cursors.get(source.drive_id, start)
     is_first = cursor == start
-    found = await _read_page(copier, drive, source, cursor, stop, progress, fences=is_first)
-    if found is None:
+    reading = await _read_page(copier, drive, source, cursor, stop, progress, fences=is_first)
+    if reading is None:
         return False
-    page, version, epoch = found
+    page, version, epoch = reading
     if not await _copy_fences(copier, drive, page, progress, epoch, is_first=is_first):
         return False
 
@@ -136,7 +136,9 @@ async def _copy_page(copier: Copier, drive: Drive, source: Drive, progress: Sync
 async def _repair_target(copier: Copier, drive: Drive) -> None:
     """Repairs the new drive's own corrupt rows. They refuse every Install, and anti-entropy serves only voters."""
     listed = await copier.missing_rows(drive, copier.settings.rows)
-    corrupt = [one.row for one in listed.rows if one.ballot is None] if listed else []
+    if listed is None:
+        return
+    corrupt = [missing.row for missing in listed.rows if missing.ballot is None]
     await for_each(corrupt, copier.settings.at_once, partial(copier.repair, drive))
 
 
@@ -245,10 +247,10 @@ async def _copy_row(
             if not message.chosen and await copier.install_chosen(drive, row.row):
                 return True
         after = RowKey(row.row + b"\0")
-        found = await _read_page(copier, drive, source, row.row, after, progress, limit=1)
-        if found is None:
+        reading = await _read_page(copier, drive, source, row.row, after, progress, limit=1)
+        if reading is None:
             return False
-        page, version, epoch = found
+        page, version, epoch = reading
         if not page.rows:
             return True  # the row has been purged, so all drives had it
         (row,) = page.rows

@@ -50,7 +50,7 @@ async def settle_lone_row(copier: Copier, own: Drive, lone: RowAt) -> None:
     if not isinstance(held, Value) or held.register.state.is_tombstone:
         return
     is_absent = (await registers.read(ref)).ballot == BALLOT_ZERO  # it raises for a deleted bucket
-    voters = (members.drives[at] for at in members.readers)
+    voters = (members.drives[position] for position in members.readers)
     others = [drive for drive in voters if drive.drive_id != own.drive_id]
     request = Sync(
         start=row,

@@ -12,11 +12,9 @@ See Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (201
 
 from collections.abc import Collection, Mapping
 
-from msgspec.structs import replace
-
 from cluster.base.clock import BALLOT_ZERO, floor_at
 from cluster.base.errors import QuorumError, UnavailableError
-from cluster.base.ids import DriveId, PartitionId
+from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import Drive
 from cluster.engine.index.losses import LostRange
 from cluster.engine.rows.lost_rows import LostRows
@@ -57,71 +55,99 @@ async def refill_page(
     key_space = key_space_of(lost.start)
     copier = Copier(registers, key_space, settings)
     partitions = {
-        place.partition: registers.members_of(place.partition)
-        for place in holdings.of_key_space(key_space)
+        holding.partition: registers.members_of(holding.partition)
+        for holding in holdings.of_key_space(key_space)
     }
     until = lost.stop
-    found = list[SyncRow]()
+    copies = list[SyncRow]()
     floor = BALLOT_ZERO
     if partitions:
-        request = Sync(
-            start=lost.start,
-            stop=until,
-            limit=settings.rows,
-            max_bytes=settings.page_bytes,
-            epoch=epoch,
-            key_space=key_space,
-            is_survey=gives_up and key_space is KeySpace.OBJECTS,
-        )
-        sources = {key: _other_voters(one, holdings.drive) for key, one in partitions.items()}
-        pages = await _read_pages(copier, sources, lost, request)
+        sources = _list_sources(partitions, holdings.drive)
+        pages = await _read_pages(copier, sources, lost, epoch, gives_up=gives_up)
         for partition, drives in sources.items():
             needed = partitions[partition].electorate.read.needed
             if gives_up:
                 needed = len(drives.keys() - without) or len(drives)
-            ends = [pages[one].next or until for one in drives if one in pages]
-            if len(ends) < needed:
-                raise QuorumError(needed, len(ends))
-            until = min([until, *sorted(ends, reverse=True)[:needed]])
-        found = [copy for page in pages.values() for copy in page.rows if copy.row < until]
+            until = _limit_to_covered(until, pages, drives, needed)
+        copies = [copy for page in pages.values() for copy in page.rows if copy.row < until]
         floor = max([floor, *(page.gc_floor for page in pages.values())])
-    keys = list(dict.fromkeys(copy.row for copy in found))
-    with_changes = {copy.row for copy in found if copy.flags & CHANGES}
+    keys = list(dict.fromkeys(copy.row for copy in copies))
+    with_changes = {copy.row for copy in copies if copy.flags & CHANGES}
     await drive.name(lost, until, keys, floor, with_changes=with_changes, gives_up=gives_up)
     if gives_up:
-        for copy in found:
+        for copy in copies:
             await _take_copy(copier, holdings.drive, copy)
+
+
+def _limit_to_covered(
+    until: RowKey, pages: Mapping[DriveId, SyncPage], sources: Collection[DriveId], needed: int
+) -> RowKey:
+    """Returns the key, at most `until`, up to which the pages of `needed` sources reach. Raises QuorumError."""
+    ends = [pages[source].next or until for source in sources if source in pages]
+    if len(ends) < needed:
+        raise QuorumError(needed, len(ends))
+    furthest = sorted(ends, reverse=True)[:needed]
+    return min([until, *furthest])
 
 
 async def _take_copy(copier: Copier, target: DriveId, row: SyncRow) -> None:
     """Installs another drive's state, unless the target has a newer one. Anti-entropy makes up for a failure."""
     drives = copier.registers.members_of(copier.locate(row.row)).drives
-    drive = next((one for one in drives if one.drive_id == target), None)
-    listed = drive and await copier.missing_rows(drive, 0)
-    if drive and listed and (message := make_install(row, listed.version, copier.epoch)):
+    drive = next((member for member in drives if member.drive_id == target), None)
+    if drive is None:
+        return
+    listed = await copier.missing_rows(drive, 0)
+    if listed is None:
+        return
+    message = make_install(row, listed.version, copier.epoch)
+    if message is not None:
         await copier.install(drive, message)
 
 
-def _other_voters(members: Members, drive: DriveId) -> dict[DriveId, Drive]:
-    voters = (members.drives[at] for at in members.readers)
-    return {one.drive_id: one for one in voters if one.drive_id != drive}
+def _list_sources(
+    partitions: Mapping[PartitionId, Members], drive: DriveId
+) -> dict[PartitionId, dict[DriveId, Drive]]:
+    """Returns the voters of each partition, except for `drive`."""
+    sources = {}
+    for partition, members in partitions.items():
+        voters = (members.drives[position] for position in members.readers)
+        sources[partition] = {voter.drive_id: voter for voter in voters if voter.drive_id != drive}
+    return sources
 
 
 async def _read_pages(
     copier: Copier,
     sources: Mapping[PartitionId, Mapping[DriveId, Drive]],
     lost: LostRange,
-    request: Sync,
+    epoch: int,
+    *,
+    gives_up: bool,
 ) -> dict[DriveId, SyncPage]:
     """Raises the floor of each source, and returns the pages that those which answer hold afterwards."""
-    drives = {key: drive for some in sources.values() for key, drive in some.items()}
-    floor = RaiseFloor(floor=floor_at(lost.ceiling_ms), epoch=request.epoch)
+    drives = {source: drive for voters in sources.values() for source, drive in voters.items()}
+    floor = RaiseFloor(floor=floor_at(lost.ceiling_ms), epoch=epoch)
     replies = await copier.ask_each([(drive, floor) for drive in drives.values()])
-    fenced = [key for key, reply in zip(drives, replies, strict=True) if isinstance(reply, Done)]
+    fenced = [
+        source for source, reply in zip(drives, replies, strict=True) if isinstance(reply, Done)
+    ]
 
-    def ask(source: DriveId) -> tuple[Drive, Sync]:
-        shared = tuple(partition for partition, some in sources.items() if source in some)
-        return drives[source], replace(request, partitions=shared)
+    def make_request(source: DriveId) -> Sync:
+        return Sync(
+            start=lost.start,
+            stop=lost.stop,
+            limit=copier.settings.rows,
+            max_bytes=copier.settings.page_bytes,
+            epoch=epoch,
+            key_space=copier.key_space,
+            is_survey=gives_up and copier.key_space is KeySpace.OBJECTS,
+            partitions=tuple(
+                partition for partition, voters in sources.items() if source in voters
+            ),
+        )
 
-    pages = zip(fenced, await copier.ask_each([ask(one) for one in fenced]), strict=True)
-    return {key: page for key, page in pages if isinstance(page, SyncPage)}
+    replies = await copier.ask_each([(drives[source], make_request(source)) for source in fenced])
+    return {
+        source: reply
+        for source, reply in zip(fenced, replies, strict=True)
+        if isinstance(reply, SyncPage)
+    }

@@ -75,11 +75,11 @@ async def deliver_hints(
     for peer, page in zip(peers, await list_hints(copier, drive.drive_id, afters), strict=True):
         if page is None:
             continue
-        has = await held_by(copier, drive, page.rows, epoch)
-        if has is None:
+        held = await held_by(copier, drive, page.rows, epoch)
+        if held is None:
             break  # the drive does not answer
-        lacked += len(page.rows) - len(has)
-        for drop in _plan_drops(copier, drive.drive_id, has, epoch):
+        lacked += len(page.rows) - len(held)
+        for drop in _plan_drops(copier, drive.drive_id, held, epoch):
             if isinstance(await copier.ask(peer, drop), Done):
                 dropped += len(drop.rows)
         cursors[peer.drive_id] = page.next or start
@@ -91,9 +91,11 @@ async def list_hints(
 ) -> list[RowPage | None]:
     """Returns from each peer the next page of the rows that a drive has missed, or None if it does not respond."""
     partitions = copier.partitions_of(drive)
-    (_, stop) = span_of(copier.key_space)
+    _, stop = span_of(copier.key_space)
     members = copier.registers.members_of(partitions[0]).drives if partitions else ()
-    position = next((at for at, one in enumerate(members) if one.drive_id == drive), None)
+    position = next(
+        (index for index, member in enumerate(members) if member.drive_id == drive), None
+    )
     if position is None:
         return [RowPage([], None)] * len(afters)
     # Most cursors are at the start. Peers with the same cursor share one message, which is sent only once per node.
@@ -136,8 +138,9 @@ async def find_missed_rows(
                 for row in page.rows
                 if row.ballot.hlc not in ignored and _is_member(copier, peer, row.row)
             ]
-            if lacking := set(missed).difference(await held_by(copier, drive, missed, epoch) or ()):
-                return [one.row for one in lacking]
+            held = await held_by(copier, drive, missed, epoch)
+            if lacking := set(missed).difference(held or ()):
+                return [hint.row for hint in lacking]
             if page.next is not None:
                 cursors.append((peer, page.next))
     return ()
@@ -145,7 +148,7 @@ async def find_missed_rows(
 
 def _is_member(copier: Copier, drive: Drive, row: RowKey) -> bool:
     members = copier.registers.members_of(copier.locate(row))
-    return any(one.drive_id == drive.drive_id for one in members.drives)
+    return any(member.drive_id == drive.drive_id for member in members.drives)
 
 
 def _plan_drops(
@@ -156,12 +159,12 @@ def _plan_drops(
     for row in rows:
         members = copier.registers.members_of(copier.locate(row.row))
         places = len(members.drives) - (members.handover is not None)
-        for position, one in enumerate(members.drives[:places]):
-            if one.drive_id == drive and position != members.handover:
+        for position, member in enumerate(members.drives[:places]):
+            if member.drive_id == drive and position != members.handover:
                 by_position.setdefault((position, places), []).append(row)
     return [
-        DropHints(position=position, places=places, rows=some, epoch=epoch)
-        for (position, places), some in by_position.items()
+        DropHints(position=position, places=places, rows=hinted, epoch=epoch)
+        for (position, places), hinted in by_position.items()
     ]
 
 

@@ -59,13 +59,10 @@ async def ask_ballots(
     copier: Copier, rows: Sequence[RowAt], is_asked: Callable[[Drive], bool] = lambda _: True
 ) -> list[HeldRow]:
     """Asks each voting drive once for its ballots of these rows. As a side effect, it records those that it lacks."""
-    questions = [
-        (drive, request)
-        for drives, some in group_by_drives(copier.registers, rows, only_voters=True)
-        for request in [GetBallots(rows=some, epoch=copier.epoch, key_space=copier.key_space)]
-        for drive in drives
-        if is_asked(drive)
-    ]
+    questions: list[tuple[Drive, GetBallots]] = []
+    for drives, shared_rows in group_by_drives(copier.registers, rows, only_voters=True):
+        request = GetBallots(rows=shared_rows, epoch=copier.epoch, key_space=copier.key_space)
+        questions += [(drive, request) for drive in drives if is_asked(drive)]
     answers: list[HeldRow] = []
     for (drive, request), reply in zip(questions, await copier.ask_each(questions), strict=True):
         ballots: Sequence[Ballot | None] = [None] * len(request.rows)
@@ -78,7 +75,7 @@ async def ask_ballots(
 def find_missing(answers: Sequence[HeldRow]) -> list[tuple[Drive, RowKey]]:
     """Returns each row, with its drive, that a drive lacks or holds at a lower ballot."""
     return [
-        (one.drive, one.row.row)
-        for one in answers
-        if one.held is not None and one.held < one.row.ballot
+        (answer.drive, answer.row.row)
+        for answer in answers
+        if answer.held is not None and answer.held < answer.row.ballot
     ]

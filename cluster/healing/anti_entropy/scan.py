@@ -50,7 +50,8 @@ class AntiEntropyScan:
         now = trio.current_time()
         phase = drive[0] / 256
         self._schedules = {
-            kind: ScanSchedule(n * pause, pause, now, phase) for kind, n in _PERIODS.items()
+            kind: ScanSchedule(factor * pause, pause, now, phase)
+            for kind, factor in _PERIODS.items()
         }
         self._count_outages = count_outages
         self._outages = 0
@@ -90,12 +91,7 @@ class AntiEntropyScan:
         cursors = drive.scan_cursors
         if cursors is None:
             raise DriveError("the drive is out of service")
-        before = self._outages
-        self._outages = self._count_outages()
-        members = copier.peers_of(drive.drive_id)
-        if self._outages != before or any(one.state not in VOTING for one in members):
-            for schedule in self._schedules.values():
-                schedule.hurry()
+        self._hurry_after_outage(copier.peers_of(drive.drive_id))
         self._rest_if_idle(cursors, purge_after_ms, may_sleep=may_sleep)
         for kind, schedule in self._schedules.items():
             begun = trio.current_time()
@@ -104,9 +100,8 @@ class AntiEntropyScan:
                 continue
             start = await cursors.load(name)
             done = ScannedPage(next=start)
-            if (
-                copier.key_space is KeySpace.OBJECTS or kind is not RowKind.STRAY_PART
-            ):  # SYSTEM has no uploads
+            # The system key space has no uploads, and so no stray parts.
+            if copier.key_space is KeySpace.OBJECTS or kind is not RowKind.STRAY_PART:
                 with suppress(ClusterError):  # no quorum now
                     done = await work(kind, start)
             cursors.note(name, done.next)
@@ -117,9 +112,16 @@ class AntiEntropyScan:
                 schedule.note_page(
                     now - begun, now, had_work=done.rows > 0, is_last=done.next is None
                 )
-        return max(
-            0.0, min(schedule.due for schedule in self._schedules.values()) - trio.current_time()
-        )
+        next_due = min(schedule.due for schedule in self._schedules.values())
+        return max(0.0, next_due - trio.current_time())
+
+    def _hurry_after_outage(self, peers: Collection[Drive]) -> None:
+        """Speeds the scan up if a node has been away or a peer does not vote, because rows may have been missed."""
+        before = self._outages
+        self._outages = self._count_outages()
+        if self._outages != before or any(peer.state not in VOTING for peer in peers):
+            for schedule in self._schedules.values():
+                schedule.hurry()
 
     def _rest_if_idle(self, cursors: ScanCursors, purge_after_ms: int, *, may_sleep: bool) -> None:
         """Takes note of writes. With `may_sleep`, postpones routine work unless they were recent."""
@@ -129,7 +131,8 @@ class AntiEntropyScan:
             self._idle_from = now + 3 * purge_after_ms / 1000
         if self._commits not in {None, cursors.other_commits}:
             self._idle_from = max(self._idle_from, now + self._pause)
-        self._commits, self._deletions = cursors.other_commits, cursors.deletions
+        self._commits = cursors.other_commits
+        self._deletions = cursors.deletions
         if may_sleep and now > self._idle_from:
             for schedule in self._schedules.values():
                 schedule.skip_routine(now)

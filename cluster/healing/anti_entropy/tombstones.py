@@ -39,21 +39,17 @@ async def purge(
     """
     if layout.import_stage == "keys":  # a key without a tombstone would be imported again (I41)
         return ScannedPage(next=start)
-    now_ms = copier.registers.clock.tick().hlc
-    members_of = copier.registers.members_of
-    # A drive may be away for months.
-    before_ms = {
-        one: now_ms - after_ms * (1 if leads is None or one in leads else 2)
-        for one in copier.partitions_of(own.drive_id)
-        if layout.epoch == copier.epoch and is_settled(layout, one)
-        if all(drive.state in ANSWERING for drive in members_of(one).drives)
-    }
-    page = before_ms and await list_rows(
-        copier, own, RowKind.TOMBSTONE, start, before_ms=max(before_ms.values())
-    )
-    if not page or layout.epoch != copier.epoch:
+    before_ms = _find_cutoffs(copier, layout, own, after_ms, leads)
+    if not before_ms:
         return ScannedPage(next=start)
-    rows = [one for one in page.rows if one.ballot.hlc < before_ms.get(copier.locate(one.row), 0)]
+    page = await list_rows(copier, own, RowKind.TOMBSTONE, start, before_ms=max(before_ms.values()))
+    if page is None or layout.epoch != copier.epoch:
+        return ScannedPage(next=start)
+    rows = [
+        tombstone
+        for tombstone in page.rows
+        if tombstone.ballot.hlc < before_ms.get(copier.locate(tombstone.row), 0)
+    ]
     answers = await ask_ballots(copier, rows)
     missing = find_missing(answers)
 
@@ -62,18 +58,38 @@ async def purge(
 
     await for_each(missing, copier.settings.at_once, copy)
     ready = held_by_all(rows, answers) if layout.epoch == copier.epoch else []
-    requests = [
-        (drive, request)
-        for drives, some in group_by_drives(copier.registers, ready)
-        for request in [Purge(rows=some, epoch=layout.epoch, key_space=copier.key_space)]
-        for drive in drives
-    ]
+    requests: list[tuple[Drive, Purge]] = []
+    for drives, shared_rows in group_by_drives(copier.registers, ready):
+        request = Purge(rows=shared_rows, epoch=layout.epoch, key_space=copier.key_space)
+        requests += [(drive, request) for drive in drives]
     if not all(isinstance(reply, Done) for reply in await copier.ask_each(requests)):
         ready = []
     return ScannedPage(len(ready) + len(missing), page.next)
 
 
+def _find_cutoffs(
+    copier: Copier,
+    layout: Layout,
+    own: Drive,
+    after_ms: int,
+    leads: Collection[PartitionId] | None,
+) -> dict[PartitionId, int]:
+    """Returns the partitions that can be purged now, each with the hybrid time in ms that a tombstone must precede."""
+    now_ms = copier.registers.clock.tick().hlc
+    cutoffs = {}
+    for partition in copier.partitions_of(own.drive_id):
+        if layout.epoch != copier.epoch or not is_settled(layout, partition):
+            continue
+        # A drive may be away for months, and nothing can be purged without it.
+        if all(drive.state in ANSWERING for drive in copier.registers.members_of(partition).drives):
+            is_leader = leads is None or partition in leads
+            cutoffs[partition] = now_ms - (after_ms if is_leader else 2 * after_ms)
+    return cutoffs
+
+
 def held_by_all(named: Sequence[RowAt], answers: Sequence[HeldRow]) -> list[RowAt]:
     """Returns the rows that every asked drive holds at the same or a higher ballot. A corrupt copy does not count."""
-    lacking = {one.row for one in answers if one.held is None or one.held < one.row.ballot}
+    lacking = {
+        answer.row for answer in answers if answer.held is None or answer.held < answer.row.ballot
+    }
     return [row for row in named if row not in lacking]

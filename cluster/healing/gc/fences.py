@@ -47,7 +47,7 @@ async def copy_fences(copier: Copier, drive: Drive, peers: Sequence[Drive]) -> i
 async def fences_of_live_buckets(copier: Copier, drive: Drive) -> list[BucketFence]:
     """Lists the fences of buckets that the drive does not know to be deleted."""
     (fences,) = await read_fences(copier, (drive,))
-    return [f for f in fences or () if not f.dead and f.bucket != EVERY_BUCKET]
+    return [fence for fence in fences or () if not fence.dead and fence.bucket != EVERY_BUCKET]
 
 
 async def find_deleted_buckets(registers: RegisterClient, fenced: set[BucketId]) -> set[BucketId]:
@@ -95,11 +95,14 @@ def group_drives(layout: Layout) -> list[list[DriveRef]]:
     for partition in layout.partitions:
         refs = dict.fromkeys(position.ref for position in partition.positions)
         joined = [group for group in groups if not group.keys().isdisjoint(refs)]
-        for other in (*joined[1:], refs) if joined else ():
-            joined[0] |= other
-        groups = [group for group in groups if all(group is not one for one in joined[1:])]
         if not joined:
             groups.append(refs)
+            continue
+        merged, *absorbed = joined
+        for group in absorbed:
+            merged |= group
+        merged |= refs
+        groups = [group for group in groups if all(group is not other for other in absorbed)]
     return [list(group) for group in groups]
 
 
@@ -107,13 +110,17 @@ async def find_vanished_buckets(
     copier: Copier, layout: Layout, drives: Sequence[Drive]
 ) -> VanishedBuckets:
     """Finds deleted buckets without data in a group. All drives must respond: an absent one could bring rows back."""
-    partitions = {one.id for drive in drives for one, _ in layout.positions_of(drive.drive_id)}
-    if layout.epoch != copier.epoch or not all(is_settled(layout, one) for one in partitions):
+    partitions = {
+        partition.id for drive in drives for partition, _ in layout.positions_of(drive.drive_id)
+    }
+    if layout.epoch != copier.epoch or not all(
+        is_settled(layout, partition) for partition in partitions
+    ):
         return VanishedBuckets()
     pages = [page for page in await _pages_of(copier, drives) if page is not None]
     if len(pages) < len(drives):
         return VanishedBuckets()
-    swept = [frozenset(f.bucket for f in page.fences if f.is_swept) for page in pages]
+    swept = [frozenset(fence.bucket for fence in page.fences if fence.is_swept) for page in pages]
     return VanishedBuckets(frozenset.intersection(*swept), max(page.ceiling_ms for page in pages))
 
 

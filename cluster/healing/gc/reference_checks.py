@@ -104,7 +104,10 @@ class ReferenceCheckWorker:
         except ClusterError:
             return [(body, BodyVerdict.LATER, self._settings.reference_again_ms) for body in bodies]
         if self._layout().is_gc_paused:  # the body stays, and is checked again
-            verdicts = [BodyVerdict.UNNAMED if v is BodyVerdict.COLLECT else v for v in verdicts]
+            verdicts = [
+                BodyVerdict.UNNAMED if verdict is BodyVerdict.COLLECT else verdict
+                for verdict in verdicts
+            ]
         now_ms = self._registers.clock.tick().hlc
         return [
             (body, verdict, _choose_delay_ms(body.check, verdict, now_ms, self._settings))
@@ -121,25 +124,27 @@ class ReferenceCheckWorker:
 
     async def release(self) -> bool:
         """Removes the referrers of garbage references, and unused bodies. Returns whether there may be more."""
-        found, more = await read_due_checks(self._own().values(), CheckKind.SHARED)
+        due_bodies, more = await read_due_checks(self._own().values(), CheckKind.SHARED)
         garbage: dict[SharedBody, list[DueBody]] = {}
 
         async def judge(of_one_key: Sequence[DueBody]) -> None:
-            for one, verdict, again_ms in await self._judge(of_one_key):
+            for due, verdict, again_ms in await self._judge(of_one_key):
                 if verdict is BodyVerdict.COLLECT:
-                    body = SharedBody(RowKey(one.check.shared), reserved=0)
-                    garbage.setdefault(body, []).append(one)
+                    body = SharedBody(RowKey(due.check.shared), reserved=0)
+                    garbage.setdefault(body, []).append(due)
                 else:
-                    one.finish_shared(verdict, again_ms)
+                    due.finish_shared(verdict, again_ms)
 
-        await for_each(_by_owner(found), self._settings.at_once, judge)
+        await for_each(_by_owner(due_bodies), self._settings.at_once, judge)
         await for_each(list(garbage.items()), self._settings.at_once, self._release)
         return more
 
     async def _release(self, garbage: tuple[SharedBody, Sequence[DueBody]]) -> None:
         """Removes referrers of one body. The checks stay until the body is decided too, so a crash leaks nothing."""
-        body, found = garbage
-        references = [DataId(one.check.data_id) for one in found if one.check.owner != body.row]
+        body, due_bodies = garbage
+        references = [
+            DataId(due.check.data_id) for due in due_bodies if due.check.owner != body.row
+        ]
         remove = partial(remove_referrer, self._registers, body)
         is_gone = None
         with suppress(ClusterError):
@@ -147,12 +152,12 @@ class ReferenceCheckWorker:
                 is_gone = await delete_if_unused(
                     self._registers, body, max(references, default=b"")
                 )
-        for one in found:
+        for due in due_bodies:
             if is_gone is None:
-                one.finish_shared(BodyVerdict.LATER, self._settings.reference_again_ms)
+                due.finish_shared(BodyVerdict.LATER, self._settings.reference_again_ms)
             else:
-                is_done = is_gone or one.check.owner != body.row
-                one.finish_shared(BodyVerdict.COLLECT if is_done else BodyVerdict.KEEP)
+                is_done = is_gone or due.check.owner != body.row
+                due.finish_shared(BodyVerdict.COLLECT if is_done else BodyVerdict.KEEP)
 
 
 def _choose_delay_ms(

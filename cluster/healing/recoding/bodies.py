@@ -107,8 +107,9 @@ class BodyRecoder:
                 if not watch.note(done).wrote:
                     return None
         finally:
-            for copy in () if watch.may_have_written else copies.values():
-                give_up_body(context, self._ref, copy)
+            if not watch.may_have_written:
+                for copy in copies.values():
+                    give_up_body(context, self._ref, copy)
         for part in originals:
             self._on_recoded(part)
         if isinstance(mutation, ReplacePart):

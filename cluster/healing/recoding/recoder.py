@@ -182,25 +182,26 @@ class Recoder:
             rows.stuck = len(scan.stuck)
             if self.count.bodies == before:
                 if context.layout().code_change is not None:
-                    self._awaited += [(rows, one.row) for one in (*scan.others, *scan.last_share)]
+                    self._awaited += [
+                        (rows, outdated.row) for outdated in (*scan.others, *scan.last_share)
+                    ]
                 await for_each(scan.others, self._settings.at_once, partial(self._reconcile, scan))
 
     def _take_share(self, scan: _Scan, page: Sequence[OutdatedRow]) -> list[OutdatedRow]:
         """Returns the rows that this drive is responsible for, and samples the others (Vitter's algorithm R)."""
         layout = self._context.layout()
         share = []
-        for one in page:
+        for outdated in page:
             scan.found += 1
-            holding = one.holding
-            if holding.role is DriveRole.VOTER and holding.position == find_responsible(
-                layout, one
-            ):
-                share.append(one)
-                scan.own_bytes += one.size
+            holding = outdated.holding
+            is_voter = holding.role is DriveRole.VOTER
+            if is_voter and holding.position == find_responsible(layout, outdated):
+                share.append(outdated)
+                scan.own_bytes += outdated.size
             elif len(scan.others) < _SAMPLE_ROWS:
-                scan.others.append(one)
+                scan.others.append(outdated)
             elif (slot := self._context.runtime.rng.randrange(scan.found)) < _SAMPLE_ROWS:
-                scan.others[slot] = one
+                scan.others[slot] = outdated
         return share
 
     async def _recode_rows(self, scan: _Scan, share: Sequence[OutdatedRow]) -> None:
@@ -216,7 +217,9 @@ class Recoder:
                     with on_behalf_of(BACKGROUND):
                         await self._recode_row(scan, one)
 
-        await for_each(sorted(share, key=lambda one: one.ballot), settings.at_once, recode)
+        await for_each(
+            sorted(share, key=lambda outdated: outdated.ballot), settings.at_once, recode
+        )
 
     async def _recode_row(self, scan: _Scan, outdated: OutdatedRow) -> None:
         """Recodes the bodies of a row's chosen state. Raises ClusterError."""

@@ -59,12 +59,12 @@ _Cursors: TypeAlias = dict[
 
 def incomplete_positions(layout: Layout, drive: DriveId) -> dict[PositionRef, Position]:
     """Returns the positions at which a drive votes alone but may still lack shards."""
-    found: dict[PositionRef, Position] = {}
+    incomplete: dict[PositionRef, Position] = {}
     for target in find_positions(layout, drive):
         position = position_at(layout, target)
         if position.voting and not (position.data_complete or position.handover):
-            found[target] = position
-    return found
+            incomplete[target] = position
+    return incomplete
 
 
 def _complete(layout: Layout, target: PositionRef, *, seen: Position) -> Position:
@@ -112,7 +112,7 @@ class Completion:
         self._layout_drives = layout_drives
         self._own = own
         self._settings = settings
-        # By (new drive, set, previous drive): the positions whose shards are being compared, each with the epoch in
+        # By (new drive, previous drive): the positions whose shards are being compared, each with the epoch in
         # which the drive got it, and the last shard that the new drive has or does not need, or None at the end.
         self._compared: _Cursors = {}
 
@@ -130,9 +130,8 @@ class Completion:
             is_idle = False
             copier = Copier(self._registers, KeySpace.OBJECTS, self._settings)
             with suppress(ClusterError, DriveError):  # the next step tries again
-                for target in await self._find_complete(
-                    copier, layout, drive, positions, unreferenced
-                ):
+                complete = await self._find_complete(copier, layout, drive, positions, unreferenced)
+                for target in complete:
                     steps[target] = partial(_complete, seen=positions[target])
         if is_idle:
             self._compared.clear()
@@ -159,10 +158,10 @@ class Completion:
         if _has_lost_ranges(drive):
             return []
         left = {target.partition: target for target in positions}
-        if any(one.was_handed_over for one in positions.values()):
+        if any(position.was_handed_over for position in positions.values()):
             # This is asked twice, because a drive that is still copying shards need not search all hints.
             await self._drop_lacking(copier, drive, left, unnamed)
-            peers = [one for one in copier.peers_of(drive.drive_id) if one.state in ANSWERING]
+            peers = [peer for peer in copier.peers_of(drive.drive_id) if peer.state in ANSWERING]
             if not left or await find_missed_rows(copier, drive, peers):
                 return []
             left = await self._compare_with_previous(copier, layout, drive, left)
@@ -183,7 +182,7 @@ class Completion:
         The drives that respond have just shown that they hold the current epoch. If they include a read quorum, no
         write that counts on a shard of the previous drive can be chosen any more. Raises ClusterError.
         """
-        found = dict(left)
+        complete = dict(left)
         by_previous = dict[DriveRef, dict[PartitionId, PositionRef]]()
         for partition, target in left.items():
             position = position_at(layout, target)
@@ -192,10 +191,10 @@ class Completion:
                 by_previous.setdefault(position.previous, {})[partition] = target
                 if members.electorate.read.is_lost(members.unable()):
                     return {}
-        for previous, some in by_previous.items():
+        for previous, targets in by_previous.items():
             source = self._layout_drives.drive(previous)
             key = drive.drive_id, previous.drive
-            wanted = {(target, position_at(layout, target).since) for target in some.values()}
+            wanted = {(target, position_at(layout, target).since) for target in targets.values()}
             covered, after = self._compared.get(key, (set(), None))
             if not wanted <= covered:
                 after = NO_DATA_ID
@@ -204,18 +203,19 @@ class Completion:
                     after=after,
                     limit=self._settings.rows,
                     epoch=layout.epoch,
-                    partitions=tuple(some),
+                    partitions=tuple(targets),
                 )
                 page = await copier.ask(source, request)
                 if not isinstance(page, MissingShardPage):
                     raise UnavailableError("the previous drive does not answer")
-                has = partial(self._has_or_queues, copier, layout, drive, some)
-                if await for_each(page.repairs, self._settings.at_once, has):
-                    found = {one: target for one, target in found.items() if one not in some}
+                has_shard = partial(self._has_or_queues, copier, layout, drive, targets)
+                if await for_each(page.repairs, self._settings.at_once, has_shard):
+                    for partition in targets:
+                        del complete[partition]
                     break
                 after = page.next
                 self._compared[key] = wanted, after
-        return found
+        return complete
 
     async def _has_or_queues(
         self,
@@ -329,8 +329,12 @@ class Completion:
         if layout.recovery is None or data_id_hlc(repair.data_id) > layout.recovery.floor_ms:
             return False
         positions = layout.partition(partition).positions
-        holders = {p.drive for p in positions if p.recovery != "lost"}
-        former = {number: p.previous.drive for number, p in enumerate(positions) if p.previous}
+        holders = {position.drive for position in positions if position.recovery != "lost"}
+        former = {
+            number: position.previous.drive
+            for number, position in enumerate(positions)
+            if position.previous
+        }
         down = self._layout_drives.find_down()
         holders |= set(former.values()) - down
         may_return = down - self._layout_drives.find_dropped()

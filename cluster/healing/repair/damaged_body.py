@@ -40,11 +40,16 @@ def find_written_off(layout: Layout, dropped: Collection[DriveId]) -> set[DriveI
     An operator has replaced them (`dropped`), abandoned them in a forced recovery, revoked their node, or retired them,
     after which they were rebuilt from parity. A drive that is being emptied by handovers is not among them.
     """
-    draining = {one.node for one in layout.nodes if one.state == "draining"}
+    draining = {entry.node for entry in layout.nodes if entry.state == "draining"}
     retired = {
-        one.drive for one in layout.drives if one.state == "retiring" or one.node in draining
+        entry.drive
+        for entry in layout.drives
+        if entry.state == "retiring" or entry.node in draining
     }
-    for position in (p for one in layout.representatives for p in one.positions):
+    positions = [
+        position for partition in layout.representatives for position in partition.positions
+    ]
+    for position in positions:
         retired.discard(position.drive)
         if position.was_handed_over and position.previous is not None:
             retired.discard(position.previous.drive)
@@ -68,8 +73,8 @@ class DamagedBody:
             size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk
         )
         self._sources = [
-            (one.successor, one.former) if isinstance(one, SucceedingDrive) else (one,)
-            for one in context.drives_for(owner)[: part.k + part.m]
+            (drive.successor, drive.former) if isinstance(drive, SucceedingDrive) else (drive,)
+            for drive in context.drives_for(owner)[: part.k + part.m]
         ]
         self._written_off = written_off
         self._silent: set[DriveId] = set()
@@ -93,14 +98,16 @@ class DamagedBody:
         """Returns the verified stripe digests, computed from the data if no shard has them. Raises CorruptError."""
         digests = await self._read_digests()
         if digests is None:
-            digests = b"".join([(await self.decode(one, None))[1] for one in self._chunks()])
+            digests = b"".join([(await self.decode(piece, None))[1] for piece in self._chunks()])
             if digest_root(digests) != self._part.digest_root:
                 raise CorruptError("the shards do not match the checksum of the object")
         return digests
 
     async def decode(self, piece: Piece, digests: bytes | None) -> tuple[Plain, bytes]:
         """Returns the plaintext of a chunk and its digests, verified if `digests` are given. Raises CorruptError."""
-        shards = [await self._read_position(piece, at) for at in range(len(self._sources))]
+        shards = [
+            await self._read_position(piece, position) for position in range(len(self._sources))
+        ]
         return await self._context.runtime.offload(partial(_decode, piece, shards, digests))
 
     async def move_shard(self, header: ShardHeader, drive: Drive) -> None:
@@ -114,11 +121,14 @@ class DamagedBody:
         stage = drive.open_stage(header, self._part.size // header.k + 1, for_repair=True)
         try:
             for piece in self._chunks():
-                found = await self._read_position(piece, position)
+                blocks = await self._read_position(piece, position)
                 self._require_answers()
-                intact += len(found)
+                intact += len(blocks)
                 await stage.write(
-                    [found.get(at) or LostBlock(self._shape.block_bytes(at)) for at in piece.run]
+                    [
+                        blocks.get(stripe) or LostBlock(self._shape.block_bytes(stripe))
+                        for stripe in piece.run
+                    ]
                 )
             if intact:
                 await stage.close(digests or bytes(DIGEST_BYTES * self._shape.stripes))
@@ -129,7 +139,9 @@ class DamagedBody:
 
     def _chunks(self) -> Iterator[Piece]:
         size = self._part.size
-        for run in self._shape.chunks_for(0, size) if size else ():
+        if not size:
+            return
+        for run in self._shape.chunks_for(0, size):
             yield Piece(self._part, self._shape, run, 0, size)
 
     def _require_answers(self) -> None:
@@ -155,11 +167,11 @@ class DamagedBody:
     async def _read_position(self, piece: Piece, position: int) -> dict[int, memoryview]:
         """Returns the intact blocks of a chunk at one position, by stripe."""
         header = piece.shard(self._owner, position)
-        found = dict[int, memoryview]()
+        blocks = dict[int, memoryview]()
         for drive in self._sources[position]:
-            if len(found) < len(piece.run):
-                found |= await self._read_run(drive, header, piece.run)
-        return found
+            if len(blocks) < len(piece.run):
+                blocks |= await self._read_run(drive, header, piece.run)
+        return blocks
 
     async def _read_run(
         self, drive: Drive, header: ShardHeader, run: range
@@ -195,16 +207,18 @@ def _decode(
 ) -> tuple[Plain, bytes]:
     """Decodes each stripe from its own choice of k blocks. Raises CorruptError."""
     plain: Plain = []
-    found = b""
+    computed_digests = b""
     for number in piece.run:
         stripe = Piece(piece.part, piece.shape, range(number, number + 1), piece.low, piece.high)
-        blocks = [(at, [shard[number]]) for at, shard in enumerate(shards) if number in shard]
+        blocks = [
+            (position, [shard[number]]) for position, shard in enumerate(shards) if number in shard
+        ]
         for chosen in islice(combinations(blocks, piece.part.k), MOST_COMBINATIONS):
             data, digest = assemble(stripe, dict(chosen))
             if digests is None or stripe.is_right(digest, digests):
                 plain += data
-                found += digest
+                computed_digests += digest
                 break
         else:
             raise CorruptError(f"stripe {number} has too few intact blocks")
-    return plain, found
+    return plain, computed_digests

@@ -55,17 +55,17 @@ async def has_exposed_body(
         # A body that is already unreadable must not block the restart of every node.
         holders = drives_of(body.partition)[: part.k + part.m]
         intact = body.count_intact(part)
-        formers = [one.former for one in holders if isinstance(one, SucceedingDrive)]
-        leaving = [one for one in (*holders, *formers) if one.drive_id in stopping]
+        formers = [drive.former for drive in holders if isinstance(drive, SucceedingDrive)]
+        leaving = [drive for drive in (*holders, *formers) if drive.drive_id in stopping]
         if intact < part.k <= intact + await _count_shards(copier, leaving, body):
             exposed.append(body)
 
     after: DataId | None = NO_DATA_ID
     while after is not None and not exposed:
         remaining = [
-            d
-            for d in copier.registers.directory.of_key_space(copier.key_space).drives
-            if d.drive_id not in gone
+            drive
+            for drive in copier.registers.directory.of_key_space(copier.key_space).drives
+            if drive.drive_id not in gone
         ]
         bodies, after, is_complete = await read_repair_queues(
             copier, drives_of, remaining, after, gone

@@ -91,7 +91,7 @@ class GivingUp:
             raise ConfigError("older versions of the key are intact, and would be lost as well")
         floor = RaiseFloor(floor=floor_at(ceiling_ms), epoch=members.epoch)
         replies = await registers.ask_each([(drive, floor) for drive in members.drives])
-        if not all(isinstance(one, Done) for one in replies):
+        if not all(isinstance(reply, Done) for reply in replies):
             raise UnavailableError(_CHANGED)
         await self._require_corrupt(ref)
         tombstone = Accept(
@@ -105,7 +105,7 @@ class GivingUp:
             key_space=key_space_of(ref.row),
         )
         replies = await registers.ask_each([(drive, tombstone) for drive in members.drives])
-        if not any(isinstance(one, Accepted) for one in replies):
+        if not any(isinstance(reply, Accepted) for reply in replies):
             raise OutcomeUnknownError("no drive has confirmed the deletion: try again")
         await registers.confirm(ref, rewrite=True)
 
@@ -115,16 +115,17 @@ class GivingUp:
         try:
             await registers.read(ref)
         except QuorumError:
-            pages = await Copier(registers, key_space_of(ref.row), HealingSettings()).survey(
-                ref.row
-            )
+            copier = Copier(registers, key_space_of(ref.row), HealingSettings())
+            pages = await copier.survey(ref.row)
         else:
             raise ConfigError("the metadata of this key can be read, so it cannot be given up")
         if pages is None:
             raise UnavailableError("a drive that may have the metadata does not answer")
         copies = [row for page in pages for row in page.rows]
         # An earlier attempt may have left its tombstone on some drives.
-        if not copies or any(one.ballot and one.encoded != encode_state(EMPTY) for one in copies):
+        if not copies or any(
+            copy.ballot and copy.encoded != encode_state(EMPTY) for copy in copies
+        ):
             raise ConfigError("not every copy of the metadata is corrupt, so it cannot be given up")
         return max(max(page.ceiling_ms, page.gc_floor.hlc) for page in pages)
 
@@ -159,7 +160,7 @@ class GivingUp:
         parts = tuple(await StoredObject(context, ref, version, {}).parts())
         bodies = {part: await self._find_body(ref, part) for part in parts}
         lacking = {part: await self._count_lacking(*body) for part, body in bodies.items()}
-        for part in sorted(parts, key=lambda one: -lacking[one]):
+        for part in sorted(parts, key=lambda part: -lacking[part]):
             if await DamagedBody(context, *bodies[part], self._written_off).is_lost():
                 if await self._find_body(ref, part) != bodies[part]:
                     raise UnavailableError(_CHANGED)
@@ -181,4 +182,4 @@ class GivingUp:
         request = FindLacking(data=[part.data_id], epoch=context.layout().epoch)
         drives = context.drives_for(owner)[: part.k + part.m]
         replies = await context.registers.ask_each([(drive, request) for drive in drives])
-        return sum(isinstance(one, Lacking) and bool(one.data) for one in replies)
+        return sum(isinstance(reply, Lacking) and bool(reply.data) for reply in replies)

@@ -23,8 +23,16 @@ async def confirm_lacking(
     """Returns the positions of `lacking` except those whose new drive has an intact or unverified file of the body."""
     positions = context.layout().partition(partition).positions
     drives = context.drives_of(partition)
-    new = {at for at, one in enumerate(positions) if not (one.data_complete or one.was_handed_over)}
-    return [at for at in lacking if at not in new or await _lacks(copier, drives[at], data_id, at)]
+    new = {
+        number
+        for number, position in enumerate(positions)
+        if not (position.data_complete or position.was_handed_over)
+    }
+    return [
+        number
+        for number in lacking
+        if number not in new or await _lacks(copier, drives[number], data_id, number)
+    ]
 
 
 async def _lacks(copier: Copier, drive: Drive, data_id: DataId, position: int) -> bool:

@@ -55,7 +55,7 @@ async def find_lost_data(
 
     async def check(body: LackingBody) -> None:
         ref = healing_ref(body.repair.owner)
-        users = await _find_users(registers, ref, lambda one: one.data_id == body.repair.data_id)
+        users = await _find_users(registers, ref, lambda part: part.data_id == body.repair.data_id)
         if not users or len(lost) >= limit:
             return
         *_, part = users[0]
@@ -66,8 +66,10 @@ async def find_lost_data(
             users = []
             for referrer in dict.fromkeys(await list_referrers(registers, shared, limit)):
                 key = healing_ref(referrer.owner)
-                users += await _find_users(registers, key, lambda one: one.shared == shared)
-        lost.extend(LostData(row, body.partition, one, part, shards) for row, one, _ in users)
+                users += await _find_users(registers, key, lambda part: part.shared == shared)
+        lost.extend(
+            LostData(row, body.partition, version, part, shards) for row, version, _ in users
+        )
         del lost[limit:]
 
     while after is not None and len(lost) < limit:
@@ -82,14 +84,16 @@ async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> No
     registers = copier.registers
     rows = dict[RowKey, None]()
     drives = [
-        one
-        for one in registers.directory.of_key_space(copier.key_space).drives
-        if one.state in ANSWERING
+        drive
+        for drive in registers.directory.of_key_space(copier.key_space).drives
+        if drive.state in ANSWERING
     ]
 
-    async def collect(at: int) -> None:
-        if listed := await copier.missing_rows(drives[at], limit, only_corrupt=True):
-            rows.update({one.row: None for one in listed.rows if not is_segment(one.row)})
+    async def collect(index: int) -> None:
+        if listed := await copier.missing_rows(drives[index], limit, only_corrupt=True):
+            rows.update(
+                {missing.row: None for missing in listed.rows if not is_segment(missing.row)}
+            )
 
     async def check(row: RowKey) -> None:
         try:
@@ -110,7 +114,7 @@ async def _find_users(
     registers: RegisterClient, ref: RegisterRef, is_wanted: Callable[[Part], bool]
 ) -> list[tuple[RowKey, Version, Part]]:
     """Returns the wanted parts of a key's versions and open uploads, each with its register and its version."""
-    found: list[tuple[RowKey, Version, Part]] = []
+    users: list[tuple[RowKey, Version, Part]] = []
 
     async def search(row: RowKey, state: KeyState) -> None:
         for version in state.versions:
@@ -118,15 +122,18 @@ async def _find_users(
             if version.body is not None and version.body.count:
                 data = await registers.read_body(healing_ref(row), version.body)
                 parts = () if data is None else decode_parts(data)
-            found.extend((row, version, part) for part in parts if is_wanted(part))
+            users.extend((row, version, part) for part in parts if is_wanted(part))
 
     own = (await registers.read(ref)).state
     bucket = bucket_of(ref.row)
     await search(ref.row, own)
     spans = [spills_from(ref.row)] if own.spilled is not None else []
     spans += [
-        (part_row(bucket, one.upload_id, 0), part_row(bucket, one.upload_id, MAX_PART_NUMBER + 1))
-        for one in own.uploads
+        (
+            part_row(bucket, upload.upload_id, 0),
+            part_row(bucket, upload.upload_id, MAX_PART_NUMBER + 1),
+        )
+        for upload in own.uploads
     ]
     cursor: RowKey | None
     for start, stop in spans:
@@ -134,6 +141,6 @@ async def _find_users(
         while cursor is not None:
             span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
             rows, cursor = await Scanner(registers).scan(span, _ROWS_AT_A_TIME, only_live=False)
-            for one in rows:
-                await search(one.row, one.state or KeyState())
-    return found
+            for scanned in rows:
+                await search(scanned.row, scanned.state or KeyState())
+    return users

@@ -110,17 +110,21 @@ class Rebuilder:
         for owner, part, lost in bodies:
             for drive, shard in _list_local_sources(self._context, owner, part, lost):
                 sources[drive][part.data_id] = shard
-        found: dict[DriveId, dict[DataId, int]] = {}
+        addresses: dict[DriveId, dict[DataId, int]] = {}
 
         async def locate_on(drive: DriveId) -> None:
             with suppress(DriveError, OSError), trio.move_on_after(_LOCATE_SECONDS):
-                found[drive] = await self._readers[drive].run(
-                    lambda: {key: shard.locate() for key, shard in sources[drive].items()}
+                addresses[drive] = await self._readers[drive].run(
+                    lambda: {data_id: shard.locate() for data_id, shard in sources[drive].items()}
                 )
 
         if sources and len(bodies) > 1:
             await run_together(*(partial(locate_on, drive) for drive in sources))
-        return {key: at for drive in sorted(found) for key, at in found[drive].items()}
+        return {
+            data_id: address
+            for drive in sorted(addresses)
+            for data_id, address in addresses[drive].items()
+        }
 
     async def rebuild(
         self, owner: RowKey, part: Part, positions: Collection[int]
@@ -181,23 +185,26 @@ class Rebuilder:
                 await earlier.wait()
             write = partial(_write, is_last=piece.run.stop == piece.shape.stripes)
             await run_together(
-                *(partial(write, *one) for one in zip(body.lost, blocks, strict=True))
+                *(
+                    partial(write, shard, shard_blocks)
+                    for shard, shard_blocks in zip(body.lost, blocks, strict=True)
+                )
             )
             written.set()
 
     async def _obtain_blocks(self, body: _Body, piece: Piece) -> _Rebuilt:
         """Returns the lost blocks from the cheapest source that supplies them."""
         begun = trio.current_time()
-        found = await _copy_from_former(piece, body.lost, body.digests, self._patience.seconds)
-        if found is None:
+        rebuilt = await _copy_from_former(piece, body.lost, body.digests, self._patience.seconds)
+        if rebuilt is None:
             begun = trio.current_time()
-            found = await self._compute_locally(body, piece)
-        if found is None:
+            rebuilt = await self._compute_locally(body, piece)
+        if rebuilt is None:
             begun = trio.current_time()
-            found = await _compute(self._context, body.owner, piece, body.positions, body.digests)
+            rebuilt = await _compute(self._context, body.owner, piece, body.positions, body.digests)
         self._patience.add(trio.current_time() - begun)
         self._delivered.add(piece.held_bytes, trio.current_time())
-        return found
+        return rebuilt
 
     async def _compute_locally(self, body: _Body, piece: Piece) -> _Rebuilt | None:
         """Computes the lost blocks from this node's shard files, or returns None if ChunkRead must be used."""
@@ -212,20 +219,22 @@ class Rebuilder:
         lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         size = direct_io_buffer_size([part.block] * len(piece.run))
         buffer = context.buffers.take_buffer(part.k * size)
-        got = dict[int, Sequence[memoryview]]()
+        blocks_read = dict[int, Sequence[memoryview]]()
 
         async def read(index: int, position: int) -> None:
             into = buffer[index * size :][: direct_io_buffer_size(lengths)]
             work = partial(shards[position].read_uncached, piece.run.start, lengths, into)
             if (blocks := await self._readers[drives[position].drive_id].run(work)) is not None:
-                got[position] = blocks
+                blocks_read[position] = blocks
 
         with suppress(DriveError):
             with trio.move_on_after(self._patience.seconds):
-                await run_together(*(partial(read, *one) for one in enumerate(shards)))
-            if len(got) == part.k:
+                await run_together(
+                    *(partial(read, index, position) for index, position in enumerate(shards))
+                )
+            if len(blocks_read) == part.k:
                 rebuilt = await self._coders.run(
-                    partial(_verify_and_code, piece, got, body.positions, body.digests)
+                    partial(_verify_and_code, piece, blocks_read, body.positions, body.digests)
                 )
                 context.buffers.recycle(buffer)  # not after a timeout: a thread may still write
                 return rebuilt
@@ -246,7 +255,7 @@ async def _copy_from_former(
     piece: Piece, lost: Sequence[_LostShard], digests: bytes | None, seconds: float
 ) -> _Rebuilt | None:
     """Reads the blocks from the previous drives of their positions, or returns None if one fails or is late."""
-    formers = [one.drive.former for one in lost if isinstance(one.drive, SucceedingDrive)]
+    formers = [shard.drive.former for shard in lost if isinstance(shard.drive, SucceedingDrive)]
     if len(formers) < len(lost) or any(former.state not in ANSWERING for former in formers):
         return None
     lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
@@ -268,17 +277,21 @@ def _list_local_sources(
         return []
     drives = dict(enumerate(context.drives_for(owner)[: part.k + part.m]))
     sources = {
-        at: one.former
-        for at, one in drives.items()
-        if at in lost and isinstance(one, SucceedingDrive) and one.former.state in ANSWERING
-    } or {at: one for at, one in drives.items() if at not in lost}
+        position: drive.former
+        for position, drive in drives.items()
+        if position in lost
+        and isinstance(drive, SucceedingDrive)
+        and drive.former.state in ANSWERING
+    }
+    if not sources:
+        sources = {position: drive for position, drive in drives.items() if position not in lost}
     piece = cut_piece(context, part, 0, part.size)
     now = trio.current_time()
     return [
         (drive.drive_id, shard)
-        for at, drive in sources.items()
+        for position, drive in sources.items()
         if not context.read_times.is_slow(drive.drive_id, now)
-        if (shard := drive.find_local(piece.shard(owner, at))) is not None
+        if (shard := drive.find_local(piece.shard(owner, position))) is not None
     ]
 
 
@@ -290,7 +303,10 @@ def _find_local_shards(
     now = trio.current_time()
     part = piece.part
     drives = context.drives_for(owner)
-    for position, drive in ((p, drives[p]) for p in piece.positions if p < len(drives)):
+    for position in piece.positions:
+        if position >= len(drives):
+            continue
+        drive = drives[position]
         is_wanted = len(shards) < part.k and position not in lost
         if is_wanted and not context.read_times.is_slow(drive.drive_id, now):
             shard = drive.find_local(piece.shard(owner, position))
@@ -309,10 +325,10 @@ def _verify_and_code(
 
     The result does not refer to the memory of `shards`, which the caller can therefore reuse at once.
     """
-    plain, found = assemble(piece, dict(sorted(shards.items())))
-    if not piece.is_right(found, digests):
+    plain, computed_digests = assemble(piece, dict(sorted(shards.items())))
+    if not piece.is_right(computed_digests, digests):
         return None
-    return _code(piece.part, plain, lost), digests or found
+    return _code(piece.part, plain, lost), digests or computed_digests
 
 
 async def _compute(
@@ -333,7 +349,8 @@ async def _compute(
             raise error from None
     code = partial(_code, piece.part, plain, lost)
     is_quick = is_small or set(lost).issubset(piece.positions[: piece.part.k])
-    return code() if is_quick else await context.runtime.offload(code), digests
+    blocks = code() if is_quick else await context.runtime.offload(code)
+    return blocks, digests
 
 
 def _is_needed(layout: Layout, partition: PartitionId, part: Part, position: int) -> bool:

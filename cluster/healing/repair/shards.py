@@ -76,7 +76,8 @@ class LackingBody(msgspec.Struct, frozen=True):
 
     def count_intact(self, code: Code | Part) -> int:
         """Returns the number of intact shards if the body has this code."""
-        return (self.holders & (1 << code.k + code.m) - 1).bit_count()
+        positions_of_code = (1 << (code.k + code.m)) - 1
+        return (self.holders & positions_of_code).bit_count()
 
     def may_be_unreadable(self, layout: Layout) -> bool:
         """Returns False if the body has enough shards for every code that it may have."""
@@ -115,25 +116,19 @@ def rank_bodies(
         former: Like `answers`, for the previous drives of positions.
     """
 
-    def has(found: Collection[DataId] | None, data_id: DataId) -> bool:
-        return found is not None and data_id not in found
+    def has(lacked: Collection[DataId] | None, data_id: DataId) -> bool:
+        return lacked is not None and data_id not in lacked
 
-    bodies = [
-        LackingBody(
-            repair,
-            partition,
-            [
-                at
-                for at, found in sorted(answers.items())
-                if at in takers and data_id in (found or ())
-            ],
-            sum(
-                (has(found, data_id) or has(former.get(at), data_id)) << at
-                for at, found in answers.items()
-            ),
-        )
-        for data_id, repair in repairs.items()
-    ]
+    bodies = []
+    for data_id, repair in repairs.items():
+        lacking = []
+        holders = 0
+        for position, lacked in sorted(answers.items()):
+            if position in takers and lacked is not None and data_id in lacked:
+                lacking.append(position)
+            if has(lacked, data_id) or has(former.get(position), data_id):
+                holders |= 1 << position
+        bodies.append(LackingBody(repair, partition, lacking, holders))
     return sorted(bodies, key=lambda body: body.good)
 
 
@@ -159,21 +154,24 @@ async def read_repair_queues(
     pages = [page for page in await copier.ask_each(asked) if isinstance(page, MissingShardPage)]
     end = min((page.next for page in pages if page.next is not None), default=None)
     repairs: dict[PartitionId, dict[DataId, MissingShard]] = {}
-    for one in (one for page in pages for one in page.repairs if end is None or one.data_id <= end):
-        repairs.setdefault(copier.locate(one.owner), {})[one.data_id] = one
+    for page in pages:
+        for repair in page.repairs:
+            # Entries beyond the shortest page are left for the next call.
+            if end is None or repair.data_id <= end:
+                repairs.setdefault(copier.locate(repair.owner), {})[repair.data_id] = repair
     holders = {partition: drives_of(partition) for partition in repairs}
     lacking = await _find_lacking(copier, repairs, holders, without)
     bodies: list[LackingBody] = []
     for partition, drives in holders.items():
-        answers = {at: lacking.get(drive.drive_id) for at, drive in enumerate(drives)}
+        answers = {position: lacking.get(drive.drive_id) for position, drive in enumerate(drives)}
         former = {
-            at: lacking.get(one.former.drive_id)
-            for at, one in enumerate(drives)
-            if isinstance(one, SucceedingDrive)
+            position: lacking.get(drive.former.drive_id)
+            for position, drive in enumerate(drives)
+            if isinstance(drive, SucceedingDrive)
         }
         takers = [
-            at
-            for at, drive in enumerate(drives)
+            position
+            for position, drive in enumerate(drives)
             if drive.state in STAGING or (drive.state in FULL and not drive.cost)
         ]
         bodies += rank_bodies(partition, repairs[partition], answers, takers, former)
@@ -189,23 +187,26 @@ async def _find_lacking(
     """Asks each drive once about the bodies of all its partitions, and returns what those that respond lack."""
     drives = dict[DriveId, Drive]()
     held = dict[DriveId, tuple[PartitionId, ...]]()
-    for partition, some in holders.items():
-        formers = [one.former for one in some if isinstance(one, SucceedingDrive)]
-        for drive in (*some, *(one for one in formers if one.state in ANSWERING)):
+    for partition, members in holders.items():
+        formers = [drive.former for drive in members if isinstance(drive, SucceedingDrive)]
+        for drive in (*members, *(former for former in formers if former.state in ANSWERING)):
             if drive.drive_id not in without:
                 drives[drive.drive_id] = drive
                 held[drive.drive_id] = (*held.get(drive.drive_id, ()), partition)
     requests = {
         partitions: FindLacking(
-            data=[one for key in partitions for one in data[key]], epoch=copier.epoch
+            data=[data_id for partition in partitions for data_id in data[partition]],
+            epoch=copier.epoch,
         )
         for partitions in set(held.values())
     }
-    replies = await copier.ask_each([(drives[key], requests[held[key]]) for key in drives])
+    replies = await copier.ask_each(
+        [(drives[drive_id], requests[held[drive_id]]) for drive_id in drives]
+    )
     return {
-        key: set(one.data)
-        for key, one in zip(drives, replies, strict=True)
-        if isinstance(one, Lacking)
+        drive_id: set(reply.data)
+        for drive_id, reply in zip(drives, replies, strict=True)
+        if isinstance(reply, Lacking)
     }
 
 
@@ -307,7 +308,7 @@ class ShardRepair:
             self._unseen.difference_update(body.repair.data_id for body in bodies)
             if is_first and after is None:
                 most = math.inf  # there is only one page, and it is already sorted
-            await self._repair_bodies(copier, [b for b in bodies if b.good <= most])
+            await self._repair_bodies(copier, [body for body in bodies if body.good <= most])
             left = min([left, *(body.good for body in bodies if body.good > most)])
         return left
 
@@ -324,6 +325,7 @@ class ShardRepair:
     # -- repairing
 
     async def _repair_bodies(self, copier: Copier, bodies: Sequence[LackingBody]) -> None:
+        """Rebuilds the shards of the bodies for which this node is responsible, and unqueues those that are garbage."""
         layout = self._layout()
 
         def is_mine(body: LackingBody) -> bool:
@@ -338,7 +340,8 @@ class ShardRepair:
                 or self._runtime.rng.random() < _TAKEOVER_FRACTION
             )
 
-        mine = await self._confirm(copier, [one for one in bodies if one.lacking and is_mine(one)])
+        claimed = [body for body in bodies if body.lacking and is_mine(body)]
+        mine = await self._confirm(copier, claimed)
         capacity = _LEFT_KEPT - len(self._lacking)
         self._lacking.update(body.repair.data_id for body in bodies[: max(capacity, 0)])
         parts: dict[DataId, Part] = {}
@@ -363,9 +366,9 @@ class ShardRepair:
             request = DropMissingShards(data=gone, epoch=copier.epoch)
             partitions = {body.partition for body in mine if body.repair.data_id in gone}
             drives = {
-                one.drive_id: one
-                for key in sorted(partitions)
-                for one in self._context.drives_of(key)
+                drive.drive_id: drive
+                for partition in sorted(partitions)
+                for drive in self._context.drives_of(partition)
             }
             await copier.ask_each([(drive, request) for drive in drives.values()])
             self.count.dropped += len(gone)
@@ -375,7 +378,7 @@ class ShardRepair:
     ) -> list[LackingBody]:
         """Sorts bodies by their number of intact shards, and then as they lie on the disks, or else by their age."""
         addresses = await self._rebuilder.locate(
-            [(one.repair.owner, parts[one.repair.data_id], one.lacking) for one in bodies]
+            [(body.repair.owner, parts[body.repair.data_id], body.lacking) for body in bodies]
         )
 
         def rank(body: LackingBody) -> tuple[int, bool, int, DataId]:
@@ -414,14 +417,18 @@ class ShardRepair:
         wanted = {repair.data_id for repair in repairs}
         try:
             state = (await registers.read(ref)).state
-            found = {part.data_id: part for part in await read_parts(registers, ref, state, wanted)}
-            if state.uploads and not wanted <= found.keys():
-                found |= {p.data_id: p for p in await read_open_parts(registers, ref, state)}
+            referenced = {
+                part.data_id: part for part in await read_parts(registers, ref, state, wanted)
+            }
+            if state.uploads and not wanted <= referenced.keys():
+                referenced |= {
+                    part.data_id: part for part in await read_open_parts(registers, ref, state)
+                }
         except StaleBucketError:  # background work gets this only for deleted buckets
             gone += wanted
             return
-        parts |= {data_id: found[data_id] for data_id in wanted & found.keys()}
-        unnamed = sorted(wanted - found.keys())
+        parts |= {data_id: referenced[data_id] for data_id in wanted & referenced.keys()}
+        unnamed = sorted(wanted - referenced.keys())
         if not unnamed:
             return
         checks = [first_check(data_id, owner) for data_id in unnamed]
@@ -436,7 +443,9 @@ class ShardRepair:
         repair = body.repair
         lost = self.count.lost
         drives = self._context.drives_for(repair.owner)
-        positions = [at for at in body.lacking if at < min(part.k + part.m, len(drives))]
+        positions = [
+            position for position in body.lacking if position < min(part.k + part.m, len(drives))
+        ]
         if not positions:  # the drives of a wider code have no shard of this body
             copier = Copier(self._context.registers, KeySpace.OBJECTS, self._settings)
             request = DropMissingShards(data=[part.data_id], epoch=copier.epoch)

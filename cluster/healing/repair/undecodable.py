@@ -88,19 +88,22 @@ class Survey:
             if not is_part(row.row) and not is_shared(row.row)
             for version in decode_state(row.encoded).versions
         ]
-        shards = await self._count_shards([one for *_, parts in versions for one in parts or ()])
-        for owner, part in {
-            p.data_id: (o, p) for *_, some in versions for o, p in some or ()
-        }.values():
+        all_parts = [owned for _, _, parts in versions for owned in parts or ()]
+        shards = await self._count_shards(all_parts)
+        distinct = {part.data_id: (owner, part) for owner, part in all_parts}
+        for owner, part in distinct.values():
             if shards[part.data_id] < part.k:
                 shards[part.data_id] += await self._count_files(owner, part)
-        found = []
+        findings = []
         for owner, version, parts in versions:
-            counts = [(0, 1)] if parts is None else [(shards[p.data_id], p.k) for _, p in parts]
+            if parts is None:
+                counts = [(0, 1)]  # a lost part list counts as a part without shards
+            else:
+                counts = [(shards[part.data_id], part.k) for _, part in parts]
             left, needed = min(counts, key=lambda count: count[0] - count[1], default=(0, 0))
             if left < needed:
-                found.append(Undecodable(owner, version.version_id, left, needed))
-        return found, following
+                findings.append(Undecodable(owner, version.version_id, left, needed))
+        return findings, following
 
     async def is_lost(self, repair: MissingShard, absent: Collection[int]) -> bool:
         """Returns whether a body is referenced but has too few shards. Unlike the other methods, this needs a quorum.
@@ -108,10 +111,10 @@ class Survey:
         The positions in `absent`, whose drives cannot be reached now, are assumed to have their shards.
         """
         part = await find_queued_part(self._registers, repair)
-        return (
-            part is not None
-            and (await self._count_shards([(repair.owner, part)], absent))[part.data_id] < part.k
-        )
+        if part is None:
+            return False
+        shards = await self._count_shards([(repair.owner, part)], absent)
+        return shards[part.data_id] < part.k
 
     async def _count_shards(
         self, parts: Sequence[tuple[RowKey, Part]], assumed: Collection[int] = ()
@@ -158,9 +161,9 @@ class Survey:
                     codec=part.codec,
                 )
                 with suppress(DriveError):
-                    count += (
-                        digest_root(await drive.read_digests(header, stripes)) == part.digest_root
-                    )
+                    digests = await drive.read_digests(header, stripes)
+                    if digest_root(digests) == part.digest_root:
+                        count += 1
         return count
 
     async def _find_held(
@@ -181,15 +184,7 @@ class Survey:
         self, key_space: KeySpace, start: RowKey, stop: RowKey | None = None
     ) -> tuple[list[SyncRow], RowKey | None]:
         """Returns the newest copy of each row in the next page, and the next cursor."""
-        held: dict[DriveRef, list[int]] = {}
-        for partition in (
-            [SYSTEM]
-            if key_space is KeySpace.SYSTEM
-            else [one.id for one in self._layout.partitions]
-        ):
-            for ref in voters_of(self._layout, partition).refs:
-                if ref.drive in self._survivors:
-                    held.setdefault(ref, []).append(partition)
+        held = self._find_surviving_voters(key_space)
         drives = [self._drives.drive(ref) for ref in held]
         request = Sync(
             start=start,
@@ -200,7 +195,7 @@ class Survey:
             is_survey=True,
             key_space=key_space,
         )
-        requests = (replace(request, partitions=tuple(some)) for some in held.values())
+        requests = (replace(request, partitions=tuple(partitions)) for partitions in held.values())
         replies = await self._copier(key_space).ask_each(list(zip(drives, requests, strict=True)))
         pages = []
         for drive, reply in zip(drives, replies, strict=True):
@@ -212,6 +207,19 @@ class Survey:
         copies.sort(key=lambda row: (row.row, row.ballot or b""))
         return list({row.row: row for row in copies if row.ballot is not None}.values()), end
 
+    def _find_surviving_voters(self, key_space: KeySpace) -> dict[DriveRef, list[PartitionId]]:
+        """Returns the survivors that vote in a key space, each with the partitions in which it does."""
+        if key_space is KeySpace.SYSTEM:
+            partitions = [SYSTEM]
+        else:
+            partitions = [partition.id for partition in self._layout.partitions]
+        voters: dict[DriveRef, list[PartitionId]] = {}
+        for partition in partitions:
+            for ref in voters_of(self._layout, partition).refs:
+                if ref.drive in self._survivors:
+                    voters.setdefault(ref, []).append(partition)
+        return voters
+
     async def _parts_of(
         self, row: SyncRow, version: Version
     ) -> Sequence[tuple[RowKey, Part]] | None:
@@ -222,14 +230,14 @@ class Survey:
             if data is None:
                 return None
             parts = decode_parts(data)
-        found = [(row.row, part) for part in parts if part.shared is None]
+        owned = [(row.row, part) for part in parts if part.shared is None]
         for body in {part.shared for part in parts if part.shared is not None}:
             rows, _ = await self._read_page(KeySpace.OBJECTS, body.row, RowKey(body.row + b"\0"))
             stored = decode_state(rows[0].encoded).live if rows else None
             if stored is None:
                 return None
-            found += [(body.row, part) for part in stored.parts]
-        return found
+            owned += [(body.row, part) for part in stored.parts]
+        return owned
 
     async def _read_body(self, row: SyncRow, body: BodyRef) -> bytes | None:
         try:

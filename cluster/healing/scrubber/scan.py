@@ -165,7 +165,11 @@ class Scrubber:
         for row, rowid in page.bad_bodies:
             self._registers.note_bad_body(row, rowid)
         dead = self._acceptor.control.dead
-        lacking = {d: found for d, found in page.lacking.items() if bucket_of(found[0]) not in dead}
+        lacking = {
+            data_id: (owner, position)
+            for data_id, (owner, position) in page.lacking.items()
+            if bucket_of(owner) not in dead
+        }
         for data_id, (owner, position) in lacking.items():
             self._rows.add_lacking(data_id, owner, position)
         self._checkpoint.corruptions += len(page.bad_rows) + len(page.bad_bodies) + len(lacking)
@@ -194,7 +198,8 @@ class Scrubber:
             in_index = sum(row.payload_bytes for row in rows if row.body is not None)
             await self._wait(self._add_progress(in_index, begun) - trio.current_time())
         located = await self._locate([row for row in rows if row.body is None])
-        files = deque(sorted((one for one in located if one[0] >= address), key=itemgetter(0)))
+        unchecked = [(start, row) for start, row in located if start >= address]
+        files = deque(sorted(unchecked, key=itemgetter(0)))
         while files:
             checkpoint.batch = last, files[0][0]
             self._save_if_due()
@@ -214,25 +219,27 @@ class Scrubber:
 
     async def _check_shard_rows(self, after: DataId, stop: DataId) -> list[ShardRow]:
         begun = trio.current_time()
-        found = await self._read(lambda index: index.check_shards(after, stop, _SHARDS_AT_A_TIME))
+        checked = await self._read(lambda index: index.check_shards(after, stop, _SHARDS_AT_A_TIME))
         # This must happen before any delay, during which a repair could rewrite the row.
-        for row in (row for row, is_sound in found if not is_sound):
+        for row in (row for row, is_sound in checked if not is_sound):
             self._checkpoint.corruptions += 1
             self._rows.queue_repair(row, ROW_CORRUPT)
-        if found:
-            self._rows.cleanup.look_for_strays([row for row, _ in found])
-            await self._registers.unreferenced.search_old(after, found[-1][0].data_id)
-        await self._yield(sum(row.payload_bytes for row, _ in found if row.body is not None), begun)
-        return [row for row, _ in found]
+        if checked:
+            self._rows.cleanup.look_for_strays([row for row, _ in checked])
+            await self._registers.unreferenced.search_old(after, checked[-1][0].data_id)
+        await self._yield(
+            sum(row.payload_bytes for row, _ in checked if row.body is not None), begun
+        )
+        return [row for row, _ in checked]
 
     async def _locate(self, rows: Sequence[ShardRow]) -> list[tuple[int, ShardRow]]:
         """Returns the rows of shard files with their addresses. Without a medium, the time of writing serves as one."""
         if self._medium is None:
             return [(data_id_hlc(row.data_id), row) for row in rows]
         addresses = []
-        for at in range(0, len(rows), _SHARDS_AT_A_TIME):
+        for first in range(0, len(rows), _SHARDS_AT_A_TIME):
             begun = trio.current_time()
-            addresses += await self._medium.locate(rows[at : at + _SHARDS_AT_A_TIME])
+            addresses += await self._medium.locate(rows[first : first + _SHARDS_AT_A_TIME])
             await self._yield(0, begun)
         return list(zip(addresses, rows, strict=True))
 
