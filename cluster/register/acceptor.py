@@ -168,13 +168,11 @@ class Acceptor:
     def check_scan(self, request: Scan | ScanUploads) -> Reply | None:
         """Like `check_request`, but it is enough that the drive votes in one partition of the key space."""
         places = self.holdings.of_key_space(key_space_of(request.start))
-        if request.epoch == self.control.epoch and all(
-            p.role is not DriveRole.VOTER for p in places
-        ):
+        if request.epoch != self.control.epoch:
+            return StaleEpoch(self.control.epoch)
+        if all(place.role is not DriveRole.VOTER for place in places):
             return REBUILDING
-        return self.check_epoch(request.epoch) or self._check_bucket(
-            request.start, request.bucket_epoch
-        )
+        return self._check_bucket(request.start, request.bucket_epoch)
 
     def _check_bucket(
         self, row: RowKey, bucket_epoch: int, *, has_promises: bool = False
@@ -262,6 +260,7 @@ class Acceptor:
         holding = self.holdings.find(message.row)
         if holding is None:
             return _NOT_HELD
+
         ballot = message.ballot
         fenced = max(self.control.gc_floor, self.boot_floor)
         is_repair = False
@@ -276,6 +275,7 @@ class Acceptor:
             return Nack(self.low(message.row, held))
         if ballot == held.ballot:
             return Accepted(0)  # a duplicate: the state is there, and keeps its chosen flag
+
         if self.is_expired(message.state, ballot):
             return Expired()
         stored = message.stored
@@ -288,10 +288,11 @@ class Acceptor:
         outdated = tuple(filter(self.holdings.is_outdated, parts)) if parts else ()
         if outdated and self._has_former_code(message.row, outdated):
             return _FORMER_CODE
+
         if promised != ballot:
             self._promise(message.row, ballot)
         self._corrupt.pop(message.row, None)
-        held_data = bool(held.state.versions) and held.state.names_data
+        held_names_data = bool(held.state.versions) and held.state.names_data
         return WriteRow(
             message=message,
             holding=holding,
@@ -301,8 +302,8 @@ class Acceptor:
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed if bodies_held else _NOTHING,
             repair=_own_parts(holding, parts) if parts else (),
-            superseded=_superseded(held, message.state) if held_data else (),
-            names_data=held_data or stored.names_data,
+            superseded=_superseded(held, message.state) if held_names_data else (),
+            names_data=held_names_data or stored.names_data,
             brings_outdated=bool(outdated),
         )
 
@@ -314,10 +315,9 @@ class Acceptor:
 
         The bound is fixed at the first call, because later increases of the ceiling are caused by other rows.
         """
-        corrupt = self._corrupt
-        bound = corrupt.setdefault(row, floor_at(self.control.ceiling_ms))
-        if len(corrupt) > CORRUPT_KEPT:
-            corrupt.popitem(last=False)
+        bound = self._corrupt.setdefault(row, floor_at(self.control.ceiling_ms))
+        if len(self._corrupt) > CORRUPT_KEPT:
+            self._corrupt.popitem(last=False)
         return bound
 
     def install(
@@ -361,9 +361,8 @@ class Acceptor:
         outdated = tuple(filter(self.holdings.is_outdated, parts))
         if self._has_former_code(message.row, outdated):
             return _FORMER_CODE
-        self._corrupt.pop(
-            message.row, None
-        )  # from a lost range that turned out not to have the row
+        # The row may have counted as corrupt because of a lost range that turned out not to contain it.
+        self._corrupt.pop(message.row, None)
         return WriteRow(
             message=message,
             holding=holding,
@@ -383,13 +382,15 @@ class Acceptor:
 
         An operation in the ring may be proposed again until OP_TTL after the tombstone, at any logical time within that
         millisecond. A floor at the tombstone's own ballot would let it be applied twice.
+
+        A tombstone that still has changes is kept, because they are not in their subscribers' queues yet (I23).
         """
         if (
             not isinstance(held, Register)
             or held.ballot != named.ballot
             or not held.chosen
             or not held.state.is_tombstone
-            or held.state.changes  # I23
+            or held.state.changes
         ):
             return False
         self.raise_floor(floor_at(named.ballot.hlc + self.limits.op_ttl_ms))
@@ -480,10 +481,15 @@ def _new_parts(
 
 
 def _superseded(held: Register, state: KeyState) -> tuple[Version, ...]:
+    """Returns the versions with shards that `state` drops, or none unless `held` is known to be chosen."""
     if not held.chosen:
         return ()
     present = {version.version_ballot for version in state.versions}
-    return tuple(v for v in held.state.versions if v.parts and v.version_ballot not in present)
+    return tuple(
+        version
+        for version in held.state.versions
+        if version.parts and version.version_ballot not in present
+    )
 
 
 def _adds_older_versions(held: KeyState, state: KeyState, ballot: Ballot) -> bool:

@@ -8,6 +8,7 @@ missing from any of them is known to be in the queues (I23).
 
 import functools
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 
 import msgspec
 from msgspec.structs import replace
@@ -55,9 +56,13 @@ class Resubscribe(msgspec.Struct, frozen=True):
 
     def apply(self, old: Sequence[Subscription]) -> tuple[Subscription, ...]:
         """Returns the new subscriptions of the bucket, ordered by subscriber."""
-        assert all(one.subscriber.startswith(self.prefix) for one in self.subscriptions)
-        others = (one for one in old if not one.subscriber.startswith(self.prefix))
-        return tuple(sorted((*others, *self.subscriptions), key=lambda one: one.subscriber))
+        assert all(new.subscriber.startswith(self.prefix) for new in self.subscriptions)
+        kept = (
+            subscription
+            for subscription in old
+            if not subscription.subscriber.startswith(self.prefix)
+        )
+        return tuple(sorted((*kept, *self.subscriptions), key=attrgetter("subscriber")))
 
 
 def _describe_nothing(_: Version) -> bytes:
@@ -119,14 +124,15 @@ def add_change(
     announcement: Announcement, base: KeyState, new: KeyState, ballot: Ballot, time_ms: int
 ) -> tuple[PendingChange, ...]:
     """Returns the changes of `base`, and the one that leads to `new` at `ballot` if a subscription matches it."""
-    found = _find_difference(base, new)
-    if found is None:
+    difference = _find_difference(base, new)
+    if difference is None:
         return base.changes
-    kind, version = found
+    kind, version = difference
+    # The dictionary removes duplicates and keeps the order.
     recipients = {
-        (one.subscriber, one.label): None
-        for one in announcement.subscriptions
-        if not one.kinds or kind in one.kinds
+        (subscription.subscriber, subscription.label): None
+        for subscription in announcement.subscriptions
+        if not subscription.kinds or kind in subscription.kinds
     }
     if not recipients:
         return base.changes
@@ -140,8 +146,10 @@ def tell_observer(
     """Passes the change that was committed at `ballot` to the observer, unless `new` already has a later one."""
     if announcement.observer is None or not new.ring or new.ring[-1].ballot != ballot:
         return
-    if (found := _find_difference(base, new)) is not None:
-        announcement.observer(_describe_change(announcement, *found, ballot, time_ms, ()))
+    difference = _find_difference(base, new)
+    if difference is not None:
+        kind, version = difference
+        announcement.observer(_describe_change(announcement, kind, version, ballot, time_ms, ()))
 
 
 def _describe_change(
@@ -189,4 +197,4 @@ def without_changes(state: KeyState, through: Ballot) -> KeyState | None:
         return None
     if changes[-1].sequencer <= through:
         return replace(state, changes=())
-    return replace(state, changes=tuple(one for one in changes if one.sequencer > through))
+    return replace(state, changes=tuple(change for change in changes if change.sequencer > through))

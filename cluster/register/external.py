@@ -47,9 +47,14 @@ def apply_external(
         return None
     if isinstance(mutation, ImportVersions):
         return None if was_written(base) else spill_when_long(KeyState(mutation.versions), ballot)
-    old = next((v for v in base.versions if v.version_ballot == mutation.version_ballot), None)
+    old = next(
+        (version for version in base.versions if version.version_ballot == mutation.version_ballot),
+        None,
+    )
     if old is None or old.external is None:
         return None
     parts = tuple(replace(part, intro=ballot) for part in mutation.local.parts)
     new = replace(old, external=None, body=mutation.local.body, parts=parts)
-    return replace(base, versions=tuple(new if v is old else v for v in base.versions))
+    return replace(
+        base, versions=tuple(new if version is old else version for version in base.versions)
+    )

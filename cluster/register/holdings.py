@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM, Code, KeySpace, Partition
+from cluster.layout.partitions import SYSTEM, Code, KeySpace, Partition, Position
 from cluster.register.partitions import family_of, partition_of
 from cluster.register.records import Part
 
@@ -29,9 +29,8 @@ class DriveRole(enum.Enum):
     REBUILDING = "rebuilding"  # copies rows, and has no vote
     LEARNER = "learner"  # copies rows in a handover or a resize, and votes only on ACCEPTs
     VOTER = "voter"
-    FORMER = (
-        "former"  # a source for its successor; it votes on ACCEPTs until a joint quorum has ended
-    )
+    # A source for its successor. It votes on ACCEPTs until a joint quorum has ended.
+    FORMER = "former"
 
 
 class Holding(msgspec.Struct, frozen=True, gc=False):
@@ -82,6 +81,10 @@ class Holdings:
         layout: The layout, or None if the drive has none that it can read.
         record: The stored part, or None if the drive has never stored a layout.
         is_plain: Whether the drive votes on every row of an object that is in its index.
+        roles: The drive's place in each partition that the layout gives it.
+        held: The same without the stale partitions, so those that the drive serves.
+        positions: The numbers of the positions whose shards may be on the drive, in any partition.
+        votes: Whether the drive is in service, as opposed to rebuilding all its partitions.
     """
 
     def __init__(
@@ -94,26 +97,30 @@ class Holdings:
         self.drive = drive
         self.layout = layout
         self.record = record
-        self.roles = {one.partition: one for one in roles}
+        self.roles = {holding.partition: holding for holding in roles}
         self.mask = 0 if record is None else record.mask
         self.stale = frozenset() if record is None else record.stale
-        self.held = {key: one for key, one in self.roles.items() if key not in self.stale}
-        data = [one for one in roles if one.partition != SYSTEM]
-        self.is_plain = self.stale <= {SYSTEM} and all(one.role is DriveRole.VOTER for one in data)
-        # Its positions and their numbers, including those for which it has only been designated.
-        named = layout.positions_of(drive) if layout is not None else ()
-        self._places = {(partition.id, number) for partition, number in named}
-        self.positions = {one.position for one in data} | {number for _, number in named}
+        self.held = {
+            partition: holding
+            for partition, holding in self.roles.items()
+            if partition not in self.stale
+        }
+        of_objects = [holding for holding in roles if holding.partition != SYSTEM]
+        votes_on_objects = all(holding.role is DriveRole.VOTER for holding in of_objects)
+        self.is_plain = self.stale <= {SYSTEM} and votes_on_objects
+        self._places = _find_places(layout, drive)
+        self.positions = {holding.position for holding in of_objects}
+        self.positions |= {number for _, number in self._places}
         # The code that bodies should have.
         self._code = layout.code if layout is not None and record is not None else None
-        # A listed drive without a role is in service, so that a handover can count on it from its first epoch.
-        is_idle = not roles and layout is not None and drive in layout.entries
-        self.votes = is_idle or any(one.role is not DriveRole.REBUILDING for one in roles)
+        self.votes = _is_in_service(drive, roles, layout)
 
     @classmethod
     def formatted_for(cls, position: int) -> "Holdings":
         """Returns the holdings of a drive that has no layout yet."""
-        roles = [Holding(one, position, DriveRole.VOTER) for one in (PartitionId(0), SYSTEM)]
+        roles = [
+            Holding(partition, position, DriveRole.VOTER) for partition in (PartitionId(0), SYSTEM)
+        ]
         return cls(DriveId(b""), roles)
 
     @classmethod
@@ -121,9 +128,8 @@ class Holdings:
         cls, drive: DriveId, layout: Layout | None, record: HoldingsRecord | None
     ) -> "Holdings":
         """Returns the holdings of a drive that has stored this layout, or an unreadable one, and this record."""
-        return cls(
-            drive, () if layout is None else list(_find_roles(layout, drive)), layout, record
-        )
+        roles = [] if layout is None else list(_find_roles(layout, drive))
+        return cls(drive, roles, layout, record)
 
     # -- rows
 
@@ -151,10 +157,10 @@ class Holdings:
     def position_of(self, drive: DriveId, row: RowKey) -> int | None:
         """Returns the position at which any drive votes on a row of an object, if it does. It needs a layout."""
         partition = self.layout and self.layout.find_partition(self.locate(row))
-        for number, position in enumerate(
-            partition.positions[: partition.readers] if partition else ()
-        ):
-            if position.drive == drive and (position.voting or position.recovery == "refilling"):
+        if not partition:
+            return None
+        for number, position in enumerate(partition.positions[: partition.readers]):
+            if position.drive == drive and _is_voter(position):
                 return number
         return None
 
@@ -173,7 +179,7 @@ class Holdings:
         return part.k != code.k or part.m != code.m
 
     def admits(self, row: RowKey, part: Part) -> bool:
-        """See Layout.admits. It needs a layout."""
+        """Returns whether the partition of a row still accepts bodies with the part's code. It needs a layout."""
         assert self.layout is not None
         partition = self.layout.partition(self.locate(row))
         return self.layout.admits(partition, Code(part.k, part.m))
@@ -188,19 +194,21 @@ class Holdings:
         """Returns whether a partition's shards are deleted. They are kept while the drive is about to get it back."""
         if self.layout is None or self.record is None or self.stale:
             return False
-        return all(one.id != partition for one, _ in self.layout.positions_of(self.drive))
+        return all(assigned.id != partition for assigned, _ in self.layout.positions_of(self.drive))
 
     # -- changes
 
     def under(self, drive: DriveId, layout: Layout) -> "Holdings":
         """Returns the holdings after the drive has stored a layout, which may be many epochs ahead of its last one."""
-        roles = {one.partition: one for one in _find_roles(layout, drive)}
+        roles = {holding.partition: holding for holding in _find_roles(layout, drive)}
         old = self.record or HoldingsRecord(0, 0, {}, frozenset(), frozenset(), {})
         masks = _pack_mask(layout.mask)
         stale = set[PartitionId]()
         for was in old.held | old.stale:
+            # The partition `was` may have been split since. `now` is each of the partitions that it has become.
             for now in family_of(was, old.mask, layout.mask):
-                if was in old.stale or now not in roles or roles[now].since > old.epoch:
+                has_stayed = now in roles and roles[now].since <= old.epoch
+                if was in old.stale or not has_stayed:
                     stale.add(now)
         record = HoldingsRecord(
             old.reserved,
@@ -217,8 +225,11 @@ class Holdings:
         """The bound on the promises of the drives whose votes this one may have taken over."""
         if self.layout is None:
             return BALLOT_ZERO
-        positions = (one.positions[number] for one, number in self.layout.positions_of(self.drive))
-        floors = [one.floor_ms for one in positions if one.drive == self.drive]
+        positions = (
+            partition.positions[number]
+            for partition, number in self.layout.positions_of(self.drive)
+        )
+        floors = [position.floor_ms for position in positions if position.drive == self.drive]
         floor_ms = max([self.layout.floor_ms, *floors])
         return floor_at(floor_ms) if floor_ms else BALLOT_ZERO
 
@@ -240,14 +251,35 @@ class Holdings:
         return self.record is not None and self.record.tagged != self.record.masks
 
 
+def _find_places(layout: Layout | None, drive: DriveId) -> set[tuple[PartitionId, int]]:
+    """Returns the partitions and numbers of a drive's positions, even those for which it has only been designated."""
+    if layout is None:
+        return set()
+    return {(partition.id, number) for partition, number in layout.positions_of(drive)}
+
+
+def _is_in_service(drive: DriveId, roles: Collection[Holding], layout: Layout | None) -> bool:
+    if roles:
+        return any(holding.role is not DriveRole.REBUILDING for holding in roles)
+    # A listed drive without a role is in service, so that a handover can count on it from its first epoch.
+    return layout is not None and drive in layout.entries
+
+
+def _is_voter(position: Position) -> bool:
+    return position.voting or position.recovery == "refilling"
+
+
 def _find_roles(layout: Layout, drive: DriveId) -> Iterator[Holding]:
+    """Yields the drive's places in the partitions of objects, and then its place among the system drives."""
     of_system = None
     for partition, number in layout.positions_of(drive):
-        found = _find_role(layout, partition, number, drive)
-        if found is not None:
-            yield Holding(partition.id, number, *found)
-            if partition.id == layout.system_set:
-                of_system = Holding(SYSTEM, number, *found)
+        role_and_since = _find_role(layout, partition, number, drive)
+        if role_and_since is None:
+            continue
+        role, since = role_and_since
+        yield Holding(partition.id, number, role, since)
+        if partition.id == layout.system_set:
+            of_system = Holding(SYSTEM, number, role, since)
     if of_system is not None:
         yield of_system
     elif any(ref.drive == drive for ref in (*layout.system, *layout.system_previous)):
@@ -263,15 +295,16 @@ def _find_role(
     position = partition.positions[number]
     resize = partition.resize
     if position.drive == drive and resize is not None and number >= partition.readers:
-        return DriveRole.FORMER if resize.switched_since else DriveRole.LEARNER, position.since
+        role = DriveRole.FORMER if resize.switched_since else DriveRole.LEARNER
+        return role, position.since
     if position.drive == drive:
-        counts = position.voting or position.recovery == "refilling"
+        role = DriveRole.VOTER if _is_voter(position) else DriveRole.REBUILDING
         # A forced recovery makes a drive copy again, but needs the rows that it has.
         was_kept = layout.recovery is not None and position.since == layout.recovery.epoch
-        return (
-            DriveRole.VOTER if counts else DriveRole.REBUILDING,
-            0 if was_kept else position.since,
-        )
+        since = 0 if was_kept else position.since
+        return role, since
     if position.previous is not None and position.previous.drive == drive:
         return DriveRole.FORMER, 0
-    return (DriveRole.LEARNER, position.handover_since) if position.handover == "copying" else None
+    if position.handover == "copying":
+        return DriveRole.LEARNER, position.handover_since
+    return None

@@ -103,7 +103,7 @@ def _complement(order: bytes) -> bytes:
 
 
 def alias_row(owner: RowKey, foreign_id: bytes, order: bytes, version_ballot: Ballot) -> RowKey:
-    """Returns the row key of the alias of one of `owner`'s versions. It belongs to feature level 4."""
+    """Returns the row key of the alias of one of `owner`'s versions."""
     prefix, _ = aliases_of(owner, foreign_id)
     return RowKey(prefix + order + version_ballot.pack() + object_key(owner))
 

@@ -292,43 +292,51 @@ def check_not_moved(mutation: Mutation | None, base: KeyState) -> Refused | None
 
 
 def _violation(condition: Precondition, base: KeyState) -> str | None:
+    """Returns the reason for refusing an operation with this condition (see Refused), or None if it holds."""
     live = base.live
     match condition:
         case Absent():
-            return "exists" if live is not None else None
-        case Present():
-            return "absent" if live is None else None
-        case ETagIn(etags=etags):
+            return None if live is None else "exists"
+        case Present() | ETagIn() | SizeIs() | ModifiedAt():
             if live is None:
                 return "absent"
-            return None if live.etag in etags else "mismatch"
+            return None if _matches(condition, live) else "mismatch"
         case ETagNotIn(etags=etags):
             return "mismatch" if live is not None and live.etag in etags else None
-        case SizeIs(size=size):
-            return _compare(live, live is not None and live.size == size)
-        case ModifiedAt(second=second):
-            return _compare(live, live is not None and live.mtime_ms // 1000 == second)
-        case AttributesAre(version_ballot=version_ballot, attributes=attributes):
-            same = any(
-                v.version_ballot == version_ballot and v.attributes == attributes
-                for v in base.versions
-            )
-            return None if same else "changed"
-        case HeadIs(version_ballot=version_ballot) | HeadIsNot(version_ballot=version_ballot):
-            is_head = (
-                base.head.version_ballot if base.head is not None else None
-            ) == version_ballot
-            return None if is_head == isinstance(condition, HeadIs) else "changed"
+        case AttributesAre() | HeadIs() | HeadIsNot():
+            return None if _is_as_read(condition, base) else "changed"
         case UploadOpen(upload_id=upload_id):
             return None if find_upload(base, upload_id) is not None else "no-upload"
         case BelowVersionLimit() | BelowUploadLimit():
             return _exceeded_limit(condition, base)
 
 
-def _compare(live: Version | None, is_equal: bool) -> str | None:
-    if live is None:
-        return "absent"
-    return None if is_equal else "mismatch"
+def _matches(condition: Present | ETagIn | SizeIs | ModifiedAt, live: Version) -> bool:
+    """Returns whether the live object is the one that a client's condition describes."""
+    match condition:
+        case Present():
+            return True
+        case ETagIn(etags=etags):
+            return live.etag in etags
+        case SizeIs(size=size):
+            return live.size == size
+        case ModifiedAt(second=second):
+            return live.mtime_ms // 1000 == second
+
+
+def _is_as_read(condition: AttributesAre | HeadIs | HeadIsNot, base: KeyState) -> bool:
+    """Returns whether what the caller of a read-modify-write has read is still true."""
+    if isinstance(condition, AttributesAre):
+        return any(
+            version.version_ballot == condition.version_ballot
+            and version.attributes == condition.attributes
+            for version in base.versions
+        )
+    head = base.head
+    head_ballot = None if head is None else head.version_ballot
+    if isinstance(condition, HeadIs):
+        return head_ballot == condition.version_ballot
+    return head_ballot != condition.version_ballot
 
 
 def _exceeded_limit(condition: BelowVersionLimit | BelowUploadLimit, base: KeyState) -> str | None:
@@ -347,7 +355,7 @@ def _fits_another_version(base: KeyState) -> bool:
 
 def find_version(state: KeyState, version_id: bytes | None) -> Version | None:
     """Returns the version with this id, if any. An id of None selects the null version."""
-    return next((v for v in state.versions if v.version_id == version_id), None)
+    return next((version for version in state.versions if version.version_id == version_id), None)
 
 
 def find_upload(state: KeyState, upload_id: UploadId) -> Upload | None:
@@ -365,20 +373,15 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             if version.parts:
                 parts = tuple(replace(part, intro=ballot) for part in version.parts)
                 version = replace(version, parts=parts)
-            return _introduce(version, base, ballot, mutation)[1]
+            _, new = _introduce(version, base, ballot, mutation)
+            return new
         case DeleteVersion(version_id=version_id):
-            left = remove_version(base, version_id, ballot)
-            return Unchanged() if left is base else left
+            new = remove_version(base, version_id, ballot)
+            return Unchanged() if new is base else new
         case NoteDeletion(order=order):
             return note_deletion(base, order)
-        case SetAttributes(version_ballot=version_ballot, attributes=attributes):
-            versions = (
-                replace(v, attributes=attributes, mtime_ms=mutation.mtime_ms or v.mtime_ms)
-                if v.version_ballot == version_ballot
-                else v
-                for v in base.versions
-            )
-            return replace(base, versions=tuple(versions))
+        case SetAttributes():
+            return _set_attributes(mutation, base)
         case ImportVersions() | AdoptData() | SetTiered() | ReplacePart() | ReplacePartList():
             return _place_data(mutation, base, ballot)
         case OpenUpload() | CountPart():
@@ -386,11 +389,21 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
         case AbortUpload(upload_id=upload_id):
             return _close(base, upload_id)
         case CompleteUpload(upload_id=upload_id, version=version):
-            made, new = _introduce(version, _close(base, upload_id), ballot, mutation)
-            done = CompletedUpload(upload_id, ballot, made.etag, made.version_id)
+            placed, new = _introduce(version, _close(base, upload_id), ballot, mutation)
+            done = CompletedUpload(upload_id, ballot, placed.etag, placed.version_id)
             return replace(new, done=(*base.done, done)[-DONE_KEPT:])
         case MoveVersions() | FillSpill() | CloseSpill():
             return apply_spill(mutation, base, ballot) or Unchanged()
+
+
+def _set_attributes(mutation: SetAttributes, base: KeyState) -> KeyState:
+    def change(version: Version) -> Version:
+        if version.version_ballot != mutation.version_ballot:
+            return version
+        mtime_ms = mutation.mtime_ms or version.mtime_ms
+        return replace(version, attributes=mutation.attributes, mtime_ms=mtime_ms)
+
+    return replace(base, versions=tuple(map(change, base.versions)))
 
 
 def _place_data(
@@ -442,12 +455,14 @@ def _change_uploads(
 def _introduce(
     version: Version, base: KeyState, ballot: Ballot, mutation: PutVersion | CompleteUpload
 ) -> tuple[Version, KeyState]:
+    """Returns the version with its ballot, its id and its place in the order, and the state that has it."""
     placed = place_version(version, base, ballot, mutation.insertion, named=mutation.named)
     return placed, add_version(placed, base, mutation.insertion)
 
 
 def _close(base: KeyState, upload_id: UploadId) -> KeyState:
-    return replace(base, uploads=tuple(u for u in base.uploads if u.upload_id != upload_id))
+    still_open = tuple(upload for upload in base.uploads if upload.upload_id != upload_id)
+    return replace(base, uploads=still_open)
 
 
 def record_data(state: KeyState) -> frozenset[DataId]:
@@ -457,5 +472,10 @@ def record_data(state: KeyState) -> frozenset[DataId]:
 
 def removed_data(old: KeyState, new: KeyState) -> tuple[DataId, ...]:
     """Returns the sorted data ids that `old` has and `new` has dropped. Spilled versions keep their data."""
-    left = {part.data_id for v in old.versions if not has_moved(v, new) for part in v.parts}
-    return tuple(sorted(left - record_data(new)))
+    before = {
+        part.data_id
+        for version in old.versions
+        if not has_moved(version, new)
+        for part in version.parts
+    }
+    return tuple(sorted(before - record_data(new)))

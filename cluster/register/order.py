@@ -60,7 +60,8 @@ def may_insert(insertion: Insertion, base: KeyState) -> bool:
 
     It takes the place of its gap in one step, and only while that is unchanged, so that no lock is lost in between.
     """
-    if (present := find_inserted(insertion, base)) is not None:
+    present = find_inserted(insertion, base)
+    if present is not None:
         return present == insertion.gap and may_change(present.version_ballot, base)
     if was_deleted(insertion, base) or (insertion.gap is not None and not insertion.joins):
         return False
@@ -75,7 +76,8 @@ def may_insert(insertion: Insertion, base: KeyState) -> bool:
 def find_inserted(insertion: Insertion, state: KeyState) -> Version | None:
     """Returns the version of a register that has the order key or the foreign id of an insertion, or is its gap."""
     if insertion.is_null and not insertion.order:
-        return next((v for v in state.versions if v.version_id is None and v.is_gap), None)
+        gaps = (version for version in state.versions if version.is_gap)
+        return next((gap for gap in gaps if gap.version_id is None), None)
     return find_by_order(state, insertion.order) or find_by_foreign_id(state, insertion.foreign_id)
 
 
@@ -99,7 +101,7 @@ def place_version(
         order = insertion.order or _next_order(base, packed)
         foreign_id = insertion.foreign_id
         named = not insertion.is_null or any(
-            v.version_id is None and v.order != order for v in base.versions
+            other.version_id is None and other.order != order for other in base.versions
         )
     mtime_ms, misdated_ms = _date_after(head, version)
     return replace(
@@ -116,10 +118,12 @@ def add_version(version: Version, base: KeyState, insertion: Insertion | None) -
     """Returns the state with a result of `place_version`. A null version replaces the previous one."""
     ballot = version.version_ballot
     if insertion is None:
-        left = remove_version(base, version.version_id, ballot)
-        return spill_when_long(replace(left, versions=(version, *left.versions)), ballot)
-    others = (v for v in base.versions if not (v.is_gap and v.order == version.order))
-    versions = sorted((*others, version), key=lambda v: v.order, reverse=True)
+        remaining = remove_version(base, version.version_id, ballot)
+        return spill_when_long(replace(remaining, versions=(version, *remaining.versions)), ballot)
+    others = (
+        other for other in base.versions if not (other.is_gap and other.order == version.order)
+    )
+    versions = sorted((*others, version), key=lambda other: other.order, reverse=True)
     state = spill_late_version(replace(base, versions=tuple(versions)), ballot, insertion.joins)
     return spill_when_long(state, ballot)
 
@@ -130,11 +134,11 @@ def remove_version(base: KeyState, version_id: bytes | None, ballot: Ballot) -> 
     The state remembers a replica, so that a repeated request does not bring it back. It also remembers an order key
     that is ahead of the ballots, because the next write must be the newest in clusters that still have the version.
     """
-    for at, version in enumerate(base.versions):
+    for index, version in enumerate(base.versions):
         if version.version_id == version_id:
-            left = replace(base, versions=base.versions[:at] + base.versions[at + 1 :])
+            remaining = replace(base, versions=base.versions[:index] + base.versions[index + 1 :])
             is_noted = version.is_replica or version.order > ballot.pack()
-            return note_deletion(left, version.order) if is_noted else left
+            return note_deletion(remaining, version.order) if is_noted else remaining
     return base
 
 
@@ -142,7 +146,8 @@ def note_deletion(base: KeyState, order: bytes) -> KeyState:
     """Adds an order key to those of the deleted versions. The oldest entry gives way, unless it is the highest."""
     deleted = [*(other for other in base.deleted if other != order), order]
     if len(deleted) > DELETIONS_KEPT:
-        del deleted[deleted[0] == max(deleted)]
+        is_oldest_highest = deleted[0] == max(deleted)
+        del deleted[1 if is_oldest_highest else 0]
     return replace(base, deleted=tuple(deleted))
 
 

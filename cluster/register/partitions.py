@@ -22,7 +22,9 @@ def partition_of(mask: int, row: RowKey) -> PartitionId:
     """Returns the partition of a row, which is SYSTEM for a system register. `mask` is that of the layout."""
     if row < AFTER_SYSTEM:
         return SYSTEM
-    return PartitionId((_hash(row) & mask) << INDEX_SHIFT if mask else 0)
+    if not mask:
+        return PartitionId(0)
+    return PartitionId((_hash(row) & mask) << INDEX_SHIFT)
 
 
 def _hash(row: RowKey) -> int:
@@ -37,5 +39,9 @@ def family_of(partition: PartitionId, coarse: int, fine: int) -> list[PartitionI
     """Returns the partitions under the mask `fine` that were one with `partition` under the earlier mask `coarse`."""
     if coarse == fine or partition == SYSTEM:  # the system registers are never split
         return [partition]
-    ancestor = partition & (coarse + 1 << INDEX_SHIFT) - 1
-    return [PartitionId(ancestor | high << INDEX_SHIFT) for high in range(0, fine + 1, coarse + 1)]
+    # A split adds high bits to the ids, so the members of a family agree in the bits that the earlier mask covers.
+    common_bits = ((coarse + 1) << INDEX_SHIFT) - 1
+    ancestor = partition & common_bits
+    return [
+        PartitionId(ancestor | (high << INDEX_SHIFT)) for high in range(0, fine + 1, coarse + 1)
+    ]

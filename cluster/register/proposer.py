@@ -50,8 +50,8 @@ from cluster.register.records import BOTTOM, Applied, BodyId, KeyState, Register
 from cluster.register.spill import SpillMutation
 from cluster.register.tiering import NO_RELEASE, Release, find_unreleased
 
-RING_KEPT = 64
-MAX_TRIES = 12
+RING_KEPT = 64  # the most operations that an op ring remembers
+MAX_TRIES = 12  # attempts after which the caller gives up
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True):
@@ -60,13 +60,13 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     row: RowKey
     bucket_epoch: int
     op_id: OpId
-    op_hlc: int
+    op_hlc: int  # the hybrid time at which the operation began, in milliseconds
     mutation: Mutation | None
     expect: tuple[Precondition, ...] = ()
     bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
     rewrite: bool = False  # write the current state at a new ballot even if it is chosen
     announce: Announcement | None = None  # records the change for subscribers
-    wall_ms: int = 0  # the time of that change
+    wall_ms: int = 0  # the time of that change, in milliseconds of Unix time
     release: Release = NO_RELEASE
 
 
@@ -141,19 +141,25 @@ class Proposer:
         self.first_accept: Ballot | None = None
         self._op_ttl_ms = op_ttl_ms
         self._ring_kept = ring_kept
-        self.ballot, self._epoch = BALLOT_ZERO, 0  # of the current attempt
+        # The ballot and the layout epoch of the current attempt.
+        self.ballot = BALLOT_ZERO
+        self._epoch = 0
         self._electorate: Electorate  # set by `begin`
         self._accepting: Committed | Declined | None = None  # the outcome when the ACCEPT is chosen
         self._promises: dict[int, Register] = {}
         self._bases: dict[Ballot, KeyState] = {}  # what each attempt applied the mutation to
         # The op ring of the last state whose history is known not to include this operation.
         self._ring_without: tuple[Applied, ...] = ()
-        self._promised = self._accepted = self._refused = 0  # bitmaps of drives
+        # Bitmaps of the drives that have given each kind of reply.
+        self._promised = 0
+        self._accepted = 0
+        self._refused = 0
         self.has_met_corruption = False
         self.wants_all = False  # a quorum has promised, but has a lone state (see lone_states)
         self._waits_for_all = True
-        self._expired = self._is_too_early = False
-        self._low = BALLOT_ZERO
+        self._expired = False  # a drive has refused the state by the age rule
+        self._is_too_early = False  # a drive has not adopted this attempt's layout yet
+        self._low = BALLOT_ZERO  # the next attempt needs a ballot above this one
 
     def add_late_acceptance(self, index: int) -> None:
         """Counts a drive that accepted after the outcome was decided."""
@@ -180,19 +186,25 @@ class Proposer:
         self._electorate = electorate
         self._accepting = None
         self._promises.clear()
-        self._promised = self._accepted = self._refused = 0
-        self._is_too_early = self.wants_all = False
+        self._promised = 0
+        self._accepted = 0
+        self._refused = 0
+        self._is_too_early = False
+        self.wants_all = False
         op = self.operation
         # The promises that led to the first ACCEPT have validated a cached bucket record.
-        asked = op.bucket_epoch if self.first_accept is None else any_revision(op.bucket_epoch)
+        bucket_epoch = op.bucket_epoch
+        if self.first_accept is not None:
+            bucket_epoch = any_revision(bucket_epoch)
         prepare = Prepare(
             row=op.row,
             ballot=ballot,
             epoch=epoch,
-            bucket_epoch=asked,
+            bucket_epoch=bucket_epoch,
             key_space=key_space_of(op.row),
         )
-        return Send(prepare.routed(is_bulk=sum(map(len, op.bodies.values())) > FEW_PACKETS))
+        body_bytes = sum(map(len, op.bodies.values()))
+        return Send(prepare.routed(is_bulk=body_bytes > FEW_PACKETS))
 
     def on_reply(self, index: int, reply: Reply, *, to: Ballot) -> Step | None:
         """Handles the reply of drive `index` to the message with ballot `to`. Returns None if more are needed."""
@@ -209,7 +221,8 @@ class Proposer:
 
     def on_timeout(self) -> Step:
         """Returns the next step after too few drives have replied in time."""
-        self._waits_for_all &= not self.wants_all
+        if self.wants_all:
+            self._waits_for_all = False  # the next attempt makes do with a quorum
         return self._retry()
 
     def _on_promise(self, index: int, reply: Reply) -> Step | None:
@@ -224,15 +237,17 @@ class Proposer:
         return self._on_quorum() if self.wants_all else None
 
     def _on_quorum(self) -> Step | None:
+        """Decides once a read quorum has promised, unless more drives are needed to outvote a lone state."""
         lone = find_lone_holder(self._promises)
         read = self._electorate.read
         self.wants_all = False
         if lone is not None and may_be_purged(self._promises[lone].ballot, self.ballot.hlc):
-            if read.is_met(self._promised & ~(1 << lone)):
+            lone_bit = 1 << lone
+            if read.is_met(self._promised & ~lone_bit):
                 del self._promises[lone]
             elif self._low > self.ballot:
                 return self._retry()
-            elif self._waits_for_all and not read.is_lost(self._refused | 1 << lone):
+            elif self._waits_for_all and not read.is_lost(self._refused | lone_bit):
                 self.wants_all = True
                 return None
         return self._decide()
@@ -252,13 +267,16 @@ class Proposer:
         return None
 
     def _count_refusal(self, index: int, reply: Reply) -> bool:
-        if self._accepted >> index & 1:
+        """Records a refusal, and returns whether it counts against this attempt."""
+        has_accepted = self._accepted >> index & 1
+        if has_accepted:
             return False  # the refusal answers a duplicate
         if isinstance(reply, Nack):
             self._low = max(self._low, reply.low)
         if isinstance(reply, StaleEpoch) and reply.epoch < self._epoch:
             self._is_too_early = True
-        self.has_met_corruption |= reply == ROW_DAMAGED
+        if reply == ROW_DAMAGED:
+            self.has_met_corruption = True
         self._refused |= 1 << index
         return True
 
@@ -269,48 +287,69 @@ class Proposer:
         return Retry(self._low, self._is_too_early)
 
     def _decide(self) -> Step:
-        base, known = newest_register(self._promises, self._electorate)
+        """Returns the outcome, or the ACCEPT that must be chosen first, given the promises of a read quorum.
+
+        An outcome may rest only on a chosen state. If the newest state is not known to be chosen, it is written back.
+        """
+        base, is_chosen = newest_register(self._promises, self._electorate)
         op = self.operation
         state = base.state
         if op.mutation is None:
             done = Committed(ballot=base.ballot, state=state, base=state, wrote=False)
-            return done if known and not op.rewrite else self._propose(state, base, done)
-        applied = next((entry for entry in state.ring if entry.op_id == op.op_id), None)
-        if applied is not None:
-            before = self._bases.get(applied.ballot, state)
-            done = Committed(
-                ballot=base.ballot,
-                state=state,
-                base=before,
-                wrote=True,
-                version_ballot=applied.ballot,
-            )
-            return done if known else self._propose(state, base, done)
+            return done if is_chosen and not op.rewrite else self._propose(state, base, done)
+
+        for applied in state.ring:
+            if applied.op_id == op.op_id:
+                done = self._recall_outcome(applied, base)
+                return done if is_chosen else self._propose(state, base, done)
         if self.first_accept is not None and self._may_have_left_ring(state):
             return Unknown()
         self._ring_without = state.ring
-        clean = known and self.first_accept is None
-        refusal = check_not_moved(op.mutation, state) or check_preconditions(op.expect, state)
-        changed = refusal or self._apply(op.mutation, state)
-        if isinstance(changed, Refused):
-            declined = Declined(changed)
-            # An earlier proposal of this or another operation may still be chosen. Supersede it before refusing.
-            return declined if clean else self._propose(state, base, declined)
-        if isinstance(changed, Unchanged):
-            done = Committed(ballot=base.ballot, state=state, base=state, wrote=False)
-            return done if clean else self._propose(state, base, done)
-        self._bases[self.ballot] = state
-        changes = state.changes
+
+        result = self._apply(op.mutation, state)
+        outcome: Committed | Declined
+        if isinstance(result, Refused):
+            outcome = Declined(result)
+        elif isinstance(result, Unchanged):
+            outcome = Committed(ballot=base.ballot, state=state, base=state, wrote=False)
+        else:
+            return self._propose_change(base, result)
+        if is_chosen and self.first_accept is None:
+            return outcome
+        # An earlier proposal of this or another operation may still be chosen, so it must be superseded first.
+        return self._propose(state, base, outcome)
+
+    def _recall_outcome(self, applied: Applied, newest: Register) -> Committed:
+        """Returns the outcome of this operation, which the op ring of the newest state lists as `applied`."""
+        return Committed(
+            ballot=newest.ballot,
+            state=newest.state,
+            base=self._bases.get(applied.ballot, newest.state),
+            wrote=True,
+            version_ballot=applied.ballot,
+        )
+
+    def _propose_change(self, base: Register, changed: KeyState) -> Send:
+        """Proposes the mutated state, with the operation added to its op ring and announced to its subscribers."""
+        op = self.operation
+        old = base.state
+        self._bases[self.ballot] = old
+        changes = old.changes
         if op.announce is not None:
-            changes = add_change(op.announce, state, changed, self.ballot, op.wall_ms)
-        new = replace(changed, ring=self._extend_ring(state, changed), changes=changes)
+            changes = add_change(op.announce, old, changed, self.ballot, op.wall_ms)
+        new = replace(changed, ring=self._extend_ring(old, changed), changes=changes)
         done = Committed(
-            ballot=self.ballot, state=new, base=state, wrote=True, version_ballot=self.ballot
+            ballot=self.ballot, state=new, base=old, wrote=True, version_ballot=self.ballot
         )
         return self._propose(new, base, done, op.bodies)
 
     def _apply(self, mutation: Mutation, state: KeyState) -> KeyState | Unchanged | Refused:
-        """Applies the mutation, unless the cluster would lose track of a copy on a tier (I25)."""
+        """Applies the mutation, unless a precondition fails or the store would lose track of a copy on a tier (I25)."""
+        refusal = check_not_moved(mutation, state)
+        if refusal is None:
+            refusal = check_preconditions(self.operation.expect, state)
+        if refusal is not None:
+            return refusal
         changed = apply_mutation(mutation, state, self.ballot)
         if isinstance(changed, Unchanged):
             return changed
@@ -322,32 +361,36 @@ class Proposer:
     def _may_have_left_ring(self, state: KeyState) -> bool:
         """Returns whether this operation may have been applied and then dropped from the op ring of `state`."""
         assert self.first_accept is not None
-        wrapped = len(state.ring) >= self._ring_kept and state.ring[0].ballot > self.first_accept
-        # A ballot has one state, so rings that share an entry have the same history up to it.
-        wrapped = wrapped and all(one.ballot != state.ring[0].ballot for one in self._ring_without)
+        has_wrapped = False
+        if len(state.ring) >= self._ring_kept:
+            oldest = state.ring[0].ballot
+            # A ballot has one state, so rings that share an entry have the same history up to it.
+            is_history_known = any(applied.ballot == oldest for applied in self._ring_without)
+            has_wrapped = oldest > self.first_accept and not is_history_known
         # The ring drops entries by ballot, and the PREPARE may have been sent before the operation's own timestamp.
         since = min(self.operation.op_hlc, self.first_accept.hlc)
-        return wrapped or self.ballot.hlc - since > self._op_ttl_ms
+        return has_wrapped or self.ballot.hlc - since > self._op_ttl_ms
 
     def _extend_ring(self, old: KeyState, new: KeyState) -> tuple[Applied, ...]:
         horizon = self.ballot.hlc - self._op_ttl_ms
         kept = tuple(applied for applied in old.ring if applied.ballot.hlc >= horizon)
-        mine = Applied(
+        own = Applied(
             op_id=self.operation.op_id, ballot=self.ballot, removed=removed_data(old, new)
         )
-        return (*kept, mine)[-self._ring_kept :]
+        return (*kept, own)[-self._ring_kept :]
 
     def _propose(
         self,
         state: KeyState,
         base: Register,
-        then: Committed | Declined,
+        outcome: Committed | Declined,
         bodies: Mapping[BodyId, bytes] | None = None,
     ) -> Send:
+        """Returns the ACCEPT for `state`. The operation ends with `outcome` if a quorum accepts it."""
         # The write moves the state to the current ballot, even if it changes nothing else.
-        if isinstance(then, Committed) and then.ballot != self.ballot:
-            then = replace(then, ballot=self.ballot)
-        self._accepting = then
+        if isinstance(outcome, Committed) and outcome.ballot != self.ballot:
+            outcome = replace(outcome, ballot=self.ballot)
+        self._accepting = outcome
         self._refused = 0
         if self.first_accept is None:
             self.first_accept = self.ballot
@@ -374,14 +417,15 @@ def newest_register(
     if best.ballot == BALLOT_ZERO:
         # Every accept quorum includes one of these drives, so nothing was ever chosen.
         return BOTTOM, True
-    if best.state.changes:  # those that any copy has dropped are in their queues
-        copies = (one for one in registers.values() if one.ballot == best.ballot)
-        best = min(copies, key=lambda one: len(one.state.changes))
-    same = 0
+    if best.state.changes:
+        # Changes that any copy has dropped are in their queues already, so the copy with the fewest is enough.
+        copies = (copy for copy in registers.values() if copy.ballot == best.ballot)
+        best = min(copies, key=lambda copy: len(copy.state.changes))
+    acceptors = 0  # bitmap of the drives whose copies count as accepts
     for index, register in registers.items():
         if register.ballot == best.ballot:
             if register.chosen:
                 return best, True
             if not register.is_below_floor:
-                same |= 1 << index
-    return best, electorate.have_accepted(same)
+                acceptors |= 1 << index
+    return best, electorate.have_accepted(acceptors)

@@ -276,7 +276,7 @@ class KeyState(_Record, frozen=True):
 
     def body_ids(self) -> frozenset[BodyId]:
         """Returns the ids of the body rows that this state refers to."""
-        return frozenset(v.body.id for v in self.versions if v.body is not None)
+        return frozenset(version.body.id for version in self.versions if version.body is not None)
 
 
 EMPTY = KeyState()

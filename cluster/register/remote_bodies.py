@@ -209,7 +209,9 @@ def decide_body(
         is_newer = chosen.ballot.hlc > data_id_hlc(data_id)
         return BodyVerdict.COLLECT if is_newer else BodyVerdict.FENCE
     is_removed = check.seen or any(data_id in applied.removed for applied in chosen.state.ring)
-    if not is_removed and any(u.created.hlc <= data_id_hlc(data_id) for u in chosen.state.uploads):
+    if not is_removed and any(
+        upload.created.hlc <= data_id_hlc(data_id) for upload in chosen.state.uploads
+    ):
         return BodyVerdict.OPEN  # the body may be a part of such an upload
     if is_collectable(chosen, data_id, seen_chosen=check.seen, limits=limits):
         return BodyVerdict.COLLECT

@@ -81,16 +81,7 @@ def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyS
     spilled = base.spilled
     match mutation:
         case MoveVersions():
-            if spilled is None or spilled.changed != mutation.since:
-                return None
-            # A late version that has the order key of a spilled gap takes its place.
-            own = {version.order for version in base.versions}
-            brought = [v for v in mutation.brings if not (v.is_gap and v.order in own)]
-            versions = [v for v in (*base.versions, *brought) if v.order not in mutation.drops]
-            versions.sort(key=lambda v: v.order, reverse=True)
-            after = mutation.spilled and replace(mutation.spilled, changed=ballot)
-            moved = replace(base, versions=tuple(versions), spilled=after)
-            return spill_late_version(moved, ballot)
+            return _move_versions(mutation, base, ballot)
         case FillSpill(versions=versions, until_ms=until_ms):
             is_new = not base.ring  # every write leaves an entry in the op ring
             return KeyState(versions=versions) if is_new and ballot.hlc <= until_ms else None
@@ -99,7 +90,26 @@ def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyS
                 return None
             return replace(base, spilled=Spilled(LAST_ORDER, LAST_ORDER, ballot))
         case CloseSpill():
-            return replace(base, versions=()) if spilled is not None and base.versions else None
+            if spilled is None or not base.versions:
+                return None
+            return replace(base, versions=())
+
+
+def _move_versions(step: MoveVersions, base: KeyState, ballot: Ballot) -> KeyState | None:
+    if base.spilled is None or base.spilled.changed != step.since:
+        return None
+    # A late version that has the order key of a spilled gap takes its place.
+    own_orders = {version.order for version in base.versions}
+    brought = [
+        version for version in step.brings if not (version.is_gap and version.order in own_orders)
+    ]
+    versions = [
+        version for version in (*base.versions, *brought) if version.order not in step.drops
+    ]
+    versions.sort(key=lambda version: version.order, reverse=True)
+    spilled = None if step.spilled is None else replace(step.spilled, changed=ballot)
+    moved = replace(base, versions=tuple(versions), spilled=spilled)
+    return spill_late_version(moved, ballot)
 
 
 def spill_when_long(state: KeyState, ballot: Ballot) -> KeyState:
@@ -112,7 +122,7 @@ def spill_when_long(state: KeyState, ballot: Ballot) -> KeyState:
         kept = 1
     elif len(state.versions) <= MOST_VERSIONS:
         return state
-    named = [v.order for v in state.versions if v.version_id is not None]
+    named = [version.order for version in state.versions if version.version_id is not None]
     if len(named) <= kept:
         return state
     below = spilled.below if spilled is not None else bytes(16)
@@ -154,9 +164,15 @@ def leaving_versions(state: KeyState) -> tuple[Version, ...]:
     """
     spilled = state.spilled
     assert spilled is not None
-    leaving = tuple(v for v in state.versions if v.version_id and v.version_id < spilled.edge)
-    is_split = spilled.below == spilled.edge and not _fit_one_register(leaving)
-    return leaving[len(leaving) // 2 if is_split else 0 :][-MOST_LEAVING:]
+    leaving = tuple(
+        version
+        for version in state.versions
+        if version.version_id and version.version_id < spilled.edge
+    )
+    is_overfilled = spilled.below == spilled.edge and not _fit_one_register(leaving)
+    if is_overfilled:
+        leaving = leaving[len(leaving) // 2 :]
+    return leaving[-MOST_LEAVING:]
 
 
 def find_by_order(state: KeyState, order: bytes) -> Version | None:
@@ -166,7 +182,9 @@ def find_by_order(state: KeyState, order: bytes) -> Version | None:
 
 def find_by_foreign_id(state: KeyState, foreign_id: bytes) -> Version | None:
     """Returns the version with this foreign id, if the register has it. An empty id matches none."""
-    return next((v for v in state.versions if foreign_id and v.foreign_id == foreign_id), None)
+    if not foreign_id:
+        return None
+    return next((version for version in state.versions if version.foreign_id == foreign_id), None)
 
 
 def has_moved(version: Version, state: KeyState) -> bool:
@@ -202,8 +220,10 @@ def may_delete(version_id: bytes | None, state: KeyState) -> bool:
         return True
     if version_id is not None and version_id < spilled.edge:
         return False
-    left = next((v for v in state.versions if v.version_id != version_id), None)
-    return left is not None and left.order >= spilled.edge
+    next_current = next(
+        (version for version in state.versions if version.version_id != version_id), None
+    )
+    return next_current is not None and next_current.order >= spilled.edge
 
 
 def may_change(version_ballot: Ballot, state: KeyState) -> bool:
@@ -212,6 +232,7 @@ def may_change(version_ballot: Ballot, state: KeyState) -> bool:
         return True
     edge = state.spilled.edge
     return any(
-        v.version_ballot == version_ballot and (v.version_id is None or v.version_id >= edge)
-        for v in state.versions
+        version.version_ballot == version_ballot
+        and (version.version_id is None or version.version_id >= edge)
+        for version in state.versions
     )

@@ -51,10 +51,14 @@ class SetTiered(msgspec.Struct, frozen=True, kw_only=True):
 
 def apply_tiered(mutation: SetTiered, base: KeyState, ballot: Ballot) -> KeyState | None:
     """Returns the new state, or None if the mutation no longer applies."""
-    old = next((v for v in base.versions if v.version_ballot == mutation.version_ballot), None)
+    old = next(
+        (version for version in base.versions if version.version_ballot == mutation.version_ballot),
+        None,
+    )
     if old is None or ballot.hlc > mutation.until_ms:
         return None
-    if mutation.since != (old.tiered.changed if old.tiered is not None else None):
+    last_change = None if old.tiered is None else old.tiered.changed
+    if mutation.since != last_change:
         return None
     new = replace(old, tiered=replace(mutation.tiered, changed=ballot))
     if mutation.local is not None:
@@ -62,7 +66,9 @@ def apply_tiered(mutation: SetTiered, base: KeyState, ballot: Ballot) -> KeyStat
         new = replace(new, body=mutation.local.body, parts=parts)
     if mutation.attributes is not None:
         new = replace(new, attributes=mutation.attributes)
-    return replace(base, versions=tuple(new if v is old else v for v in base.versions))
+    return replace(
+        base, versions=tuple(new if version is old else version for version in base.versions)
+    )
 
 
 def final_below(version: Version) -> Ballot:

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 MUTANTS = {
     "ids-are-ballots": (order._next_order, "packed > highest", "True", "not the newest"),
     "replicas-go-on-top": (
-        order.add_version, "v: v.order", "v: v.version_ballot", "",
+        order.add_version, "other: other.order", "other: other.version_ballot", "",
     ),
     "no-duplicate-check": (
         order.may_insert, "find_inserted(insertion, base)", "None", "listed twice",

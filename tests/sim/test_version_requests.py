@@ -36,7 +36,9 @@ BUGS = {
     "a read misses a version that has moved back": (
         spilled.find_register, "again = (await registers.read(ref)).state", "again = state", UNEXPLAINED,
     ),
-    "attributes change while their version moves": (spill.may_change, "v.version_id >= edge", "True", UNEXPLAINED),
+    "attributes change while their version moves": (
+        spill.may_change, "version.version_id >= edge", "True", UNEXPLAINED,
+    ),
     "attributes overwrite each other": (
         attributes.change_attributes, "(unchanged, *is_current)", "is_current", UNEXPLAINED,
     ),
