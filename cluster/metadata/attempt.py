@@ -60,8 +60,11 @@ class EarlyPrepare:
         self.answers: list[tuple[int, Reply]] = []
         self.on_reply: Callable[[int, Reply], bool] | None = None
         self.round = Round(members.drives, self._on_reply, timer)
-        self._promised = self._refused = 0  # bitmaps of drives
-        self._is_fenced = self._is_awaited = False
+        # Bitmaps of the drives that have given each kind of reply.
+        self._promised = 0
+        self._refused = 0
+        self._is_fenced = False
+        self._is_awaited = False
         voters = order_by_distance(members.drives, members.readers)
         nearest = members.electorate.read.needed
         self.unasked: Sequence[int] = voters[nearest:]
@@ -135,9 +138,8 @@ class Attempt:
         self._sent: Accept | None = None
         self._ended: AttemptEnd | None = None
         self._need_bodies: list[int] = []  # drives that asked for body rows
-        self._may_relent = (
-            0  # bitmap of the drives that have refused, but may accept another ballot
-        )
+        # The bitmap of the drives that have refused, but may accept another ballot.
+        self._may_relent = 0
         self._is_sending = False
         self._held_step: Step | None = None
         self._prepare: Request
@@ -191,7 +193,8 @@ class Attempt:
     def _needs_slow_drives(self) -> bool:
         """Returns whether the drives that are in service can end this ballot, and another would need them as well."""
         unable = self._members.unable()
-        if self._may_relent & ~unable or self._proposer.wants_all:
+        able_to_relent = self._may_relent & ~unable
+        if able_to_relent or self._proposer.wants_all:
             return False
         return not self._members.electorate.cannot_accept(unable)
 
@@ -207,13 +210,13 @@ class Attempt:
 
     def _broadcast(self, message: Request, indexes: Iterable[int]) -> None:
         # Local drives often reply synchronously from `submit`, so the next step is deferred until the loop ends.
-        is_first = not self._is_sending
+        is_outermost = not self._is_sending
         self._is_sending = True
         for index in indexes:
             self._round.ask(index, message)
             if self._held_step is not None:
                 break
-        if is_first:
+        if is_outermost:
             self._is_sending = False
             self._follow_held_step()
 
@@ -249,6 +252,7 @@ class Attempt:
             self._ended = step
 
     def _on_reply(self, index: int, reply: Reply) -> bool:
+        """Passes a reply to the proposer, and returns whether the waiting task has something to do."""
         if self._ended is not None:
             if isinstance(reply, Accepted):
                 self._proposer.add_late_acceptance(index)

@@ -129,7 +129,9 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
             if not isinstance(step, Retry | LayoutChanged):
                 return _committed_or_error(step)
             # A higher ballot shows that the drives work, and that another writer has had its turn.
-            lost_races += isinstance(step, Retry) and step.low > ballot and begun < patient_until
+            was_preempted = isinstance(step, Retry) and step.low > ballot
+            if was_preempted and begun < patient_until:
+                lost_races += 1
             if proposer.tries - lost_races >= MAX_TRIES:
                 raise _out_of_tries(proposer, members)
             with trio.CancelScope(shield=proposer.first_accept is not None):
@@ -168,7 +170,8 @@ def _no_quorum(members: Members) -> QuorumError:
         (group for group in members.electorate.accept if group.is_lost(unable)),
         members.electorate.accept[0],
     )
-    return QuorumError(group.needed, (group.members & ~unable).bit_count())
+    able = group.members & ~unable
+    return QuorumError(group.needed, able.bit_count())
 
 
 def _out_of_tries(proposer: Proposer, members: Members) -> UnavailableError:

@@ -29,7 +29,7 @@ class Cover:
     Each drive appears once; bitmaps refer to `drives`.
     """
 
-    mask: int  # that of the layout
+    mask: int  # the layout's mask, which maps the hash of a key to its partition
     partitions: Mapping[PartitionId, Members]
 
     @property
@@ -48,34 +48,38 @@ class Cover:
         return {drive.drive_id: index for index, drive in enumerate(self.drives)}
 
     def _translate(self, members: Members, group: Group) -> Group:
-        named = (drive for at, drive in enumerate(members.drives) if group.members >> at & 1)
+        """Returns a group of one partition's drives with a bitmap that refers to the drives of the cover."""
+        named = (drive for index, drive in enumerate(members.drives) if group.members >> index & 1)
         return Group(sum(1 << self._indexes[drive.drive_id] for drive in named), group.needed)
 
     @cached_property
     def reads(self) -> Mapping[PartitionId, Group]:
         """The read quorum of each partition."""
         return {
-            key: self._translate(one, one.electorate.read) for key, one in self.partitions.items()
+            partition: self._translate(members, members.electorate.read)
+            for partition, members in self.partitions.items()
         }
 
     @cached_property
     def accepts(self) -> Sequence[Group]:
         """The conditions under which all partitions have an accept quorum."""
         groups = (
-            self._translate(one, group)
-            for one in self.partitions.values()
-            for group in one.electorate.accept
+            self._translate(members, group)
+            for members in self.partitions.values()
+            for group in members.electorate.accept
         )
         return list(dict.fromkeys(groups))
 
     @cached_property
     def voted(self) -> Mapping[int, Sequence[PartitionId]]:
         """For the index of each drive that may be read, the partitions in which it votes."""
-        found: dict[int, list[PartitionId]] = {}
-        for key, members in self.partitions.items():
-            for at in members.readers:
-                found.setdefault(self._indexes[members.drives[at].drive_id], []).append(key)
-        return found
+        voted: dict[int, list[PartitionId]] = {}
+        for partition, members in self.partitions.items():
+            for reader in members.readers:
+                voted.setdefault(self._indexes[members.drives[reader].drive_id], []).append(
+                    partition
+                )
+        return voted
 
     def locate(self, row: RowKey) -> PartitionId:
         """Returns the partition of a row."""
@@ -84,13 +88,16 @@ class Cover:
     def restricted_to(self, drives: int) -> "Cover":
         """Returns a cover in which only the drives of this bitmap may be read."""
 
-        def restrict(one: Members) -> Members:
-            readers = [
-                at for at in one.readers if drives >> self._indexes[one.drives[at].drive_id] & 1
-            ]
-            return attrs.evolve(one, readers=readers)
+        def may_be_read(drive: Drive) -> bool:
+            return bool(drives >> self._indexes[drive.drive_id] & 1)
 
-        partitions = {key: restrict(one) for key, one in self.partitions.items()}
+        def restrict(members: Members) -> Members:
+            readers = [index for index in members.readers if may_be_read(members.drives[index])]
+            return attrs.evolve(members, readers=readers)
+
+        partitions = {
+            partition: restrict(members) for partition, members in self.partitions.items()
+        }
         return Cover(self.mask, partitions)
 
 
@@ -120,7 +127,7 @@ class CoverQuery:
         self._overtaken = overtaken
         self._late = 0  # bitmap of the drives that had not replied at the time of the hedge
         # By partition: how many replies it lacks, and how many drives it lacks if all that were asked reply.
-        self._unanswered = {key: group.needed for key, group in cover.reads.items()}
+        self._unanswered = {partition: group.needed for partition, group in cover.reads.items()}
         self._unasked_for = dict(self._unanswered)
         self._pending = 0
         self._round = Round(cover.drives, self._on_reply, timer)
@@ -158,8 +165,8 @@ class CoverQuery:
         expected = self._round.expected
         reads = self.cover.reads
         return all(
-            (reads[key].members & expected).bit_count() >= lacking
-            for key, lacking in self._unanswered.items()
+            (reads[partition].members & expected).bit_count() >= lacking
+            for partition, lacking in self._unanswered.items()
         )
 
     def _hedge(self) -> None:
@@ -167,17 +174,21 @@ class CoverQuery:
         self._ask_more(is_hedge=True)
 
     def _ask_more(self, *, is_hedge: bool = False) -> None:
+        """Asks the nearest drives that some partition still needs. A hedge does not count on outstanding replies."""
         voted = self.cover.voted
         chosen = list[int]()
         left = list[int]()
         for index in self._unasked:
             if is_hedge:
-                is_needed = any(key in self._unanswered for key in voted[index])
+                is_needed = any(partition in self._unanswered for partition in voted[index])
             else:
-                is_needed = any(self._unasked_for[key] > 0 for key in voted[index])
-            (chosen if is_needed else left).append(index)
-            for key in voted[index] if is_needed else ():
-                self._unasked_for[key] -= 1
+                is_needed = any(self._unasked_for[partition] > 0 for partition in voted[index])
+            if not is_needed:
+                left.append(index)
+                continue
+            chosen.append(index)
+            for partition in voted[index]:
+                self._unasked_for[partition] -= 1
         self._unasked = left
         self._pending += len(chosen)  # before the first is asked, which may reply at once
         for index in chosen:
@@ -201,11 +212,12 @@ class CoverQuery:
             self.counts[index] = reply
         else:
             self.refusals.add(reply)
-            for key in self.cover.voted[index]:
-                self._unasked_for[key] += 1
+            for partition in self.cover.voted[index]:
+                self._unasked_for[partition] += 1
             self._ask_more()
             return self._is_enough()
-        for key in self.cover.voted[index]:
-            if (lacking := self._unanswered.pop(key, 0)) > 1:
-                self._unanswered[key] = lacking - 1
+        for partition in self.cover.voted[index]:
+            lacking = self._unanswered.pop(partition, 0)
+            if lacking > 1:
+                self._unanswered[partition] = lacking - 1
         return self._is_enough()

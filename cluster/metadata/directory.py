@@ -16,7 +16,7 @@ from cluster.register.partitions import key_space_of, partition_of
 
 
 class MemberDirectory(Protocol):
-    """The lookups of a table."""
+    """Tells a RegisterClient which drives to ask. Lookups do no I/O, and each answer is for one layout epoch."""
 
     def of_row(self, row: RowKey) -> Members:
         """Returns the drives of the partition that holds a row."""
@@ -39,18 +39,20 @@ class CurrentMembers:
 
     def of_partition(self, partition: PartitionId) -> Members:
         """Returns the drives of a partition, or of the system registers."""
-        now = self._layout()
+        layout = self._layout()
         drives = self._drives_of(partition)
-        if now is not self._cached_for:
+        if layout is not self._cached_for:
             self._members.clear()
             self._covers.clear()
-            self._cached_for = now
+            self._cached_for = layout
         members = self._members.get(partition)
         if members is None:
-            positions = () if partition == SYSTEM else now.partition(partition).positions
-            handover = next((at for at, one in enumerate(positions) if one.handover), None)
+            positions = () if partition == SYSTEM else layout.partition(partition).positions
+            handover = next(
+                (number for number, position in enumerate(positions) if position.handover), None
+            )
             members = Members(
-                now.epoch, drives, voters_of(now, partition).electorate, handover=handover
+                layout.epoch, drives, voters_of(layout, partition).electorate, handover=handover
             )
         elif members.drives is not drives:
             members = attrs.evolve(members, drives=drives)
@@ -58,19 +60,21 @@ class CurrentMembers:
         return members
 
     def of_row(self, row: RowKey) -> Members:
-        """See MemberDirectory."""
+        """Returns the drives that hold a row under the current layout."""
         return self.of_partition(partition_of(self._layout().mask, row))
 
     def of_key_space(self, key_space: KeySpace, owner: RowKey | None = None) -> Cover:
-        """See MemberDirectory."""
+        """Returns the current drives of a key space, or only those of the partition that holds the rows of `owner`."""
         layout = self._layout()
         is_whole = owner is None and key_space is KeySpace.OBJECTS and layout.mask != 0
         first = PartitionId(key_space.value) if owner is None else partition_of(layout.mask, owner)
         members = self.of_partition(first)
         cover = self._covers.get((first, is_whole))
         if cover is None or cover.partitions[first] is not members:
-            ids = [one.id for one in layout.partitions] if is_whole else [first]
-            cover = Cover(layout.mask, {one: self.of_partition(one) for one in ids})
+            ids = [partition.id for partition in layout.partitions] if is_whole else [first]
+            cover = Cover(
+                layout.mask, {partition: self.of_partition(partition) for partition in ids}
+            )
             self._covers[first, is_whole] = cover
         return cover
 
@@ -82,12 +86,12 @@ class FixedMembers:
     _cover: Cover
 
     def of_row(self, row: RowKey) -> Members:
-        """See MemberDirectory."""
+        """Returns the drives that the cover has for a row. Raises UnavailableError for a system register."""
         cover = self.of_key_space(key_space_of(row))
         return cover.partitions[cover.locate(row)]
 
     def of_key_space(self, key_space: KeySpace, owner: RowKey | None = None) -> Cover:
-        """See MemberDirectory. The whole cover serves for one owner, too."""
+        """Returns the whole cover, even for one owner. Raises UnavailableError for the system key space."""
         del owner
         if key_space is not KeySpace.OBJECTS:
             raise UnavailableError("the drives of this part of the store were not fenced")

@@ -59,15 +59,14 @@ class Document(Generic[_T]):
         await self.registers.commit(self.registers.system_ref(self.name), DeleteVersion())
 
     async def _read(self) -> tuple[_T, HeadIs]:
-        found = await self.registers.read_document(self.name)
-        if found is None:
+        stored = await self.registers.read_document(self.name)
+        if stored is None:
             return self.empty, HeadIs(version_ballot=None)
-        data, version = found
+        data, version = stored
         if data.startswith(self.header):
             with suppress(msgspec.DecodeError, UnicodeDecodeError):
-                return self.decoder.decode(data[len(self.header) :]), HeadIs(
-                    version_ballot=version.version_ballot
-                )
+                value = self.decoder.decode(data[len(self.header) :])
+                return value, HeadIs(version_ballot=version.version_ballot)
         raise ConfigError(
             f"the system document {self.name.decode()} has a format that this version does not know: upgrade this node"
         )

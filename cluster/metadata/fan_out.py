@@ -26,4 +26,4 @@ def group_by_drives(
     groups: dict[tuple[int, ...], list[Drive]] = {}
     for drive_id, numbers in held.items():
         groups.setdefault(tuple(numbers), []).append(drives[drive_id])
-    return [(some, [rows[number] for number in numbers]) for numbers, some in groups.items()]
+    return [(group, [rows[number] for number in numbers]) for numbers, group in groups.items()]

@@ -21,7 +21,8 @@ _UNABLE = frozenset(DriveState) - VOTING
 class Members:
     """The drives of a partition, as in `Voters.refs`.
 
-    All of them accept states; the electorate says which ones vote.
+    All of them accept states; the electorate says which ones vote. In a bitmap, bit i stands for `drives[i]`. `epoch`
+    is that of the layout from which they were derived.
     """
 
     epoch: int
@@ -40,8 +41,14 @@ class Members:
         return self._bitmap(_UNABLE)
 
     def complete_positions(self, accepted: int) -> int:
-        """Returns the bitmap of drives `accepted`, without a position of which only one of two drives is in it."""
-        if self.handover is None or accepted >> len(self.drives) - 1:
+        """Returns the bitmap of the positions that have a state, given that of the drives that have accepted it.
+
+        In a handover, two drives share a position. It counts only if the last drive has accepted the state as well.
+        """
+        if self.handover is None:
+            return accepted
+        has_last_accepted = accepted >> (len(self.drives) - 1)
+        if has_last_accepted:
             return accepted
         return accepted & ~(1 << self.handover)
 
@@ -49,7 +56,9 @@ class Members:
     def takes_bodies(self) -> bool:
         """Whether the drives have enough free space for inline objects."""
         full = self._bitmap(FULL)
-        return not full or not (self._bitmap(_OUT_OF_SPACE) or self.electorate.cannot_accept(full))
+        if not full:
+            return True
+        return not (self._bitmap(_OUT_OF_SPACE) or self.electorate.cannot_accept(full))
 
     @property
     def takes_records(self) -> bool:
@@ -66,6 +75,7 @@ class Members:
             )
 
     def _bitmap(self, states: frozenset[DriveState]) -> int:
+        """Returns the bitmap of the drives that are in one of these states."""
         if states.isdisjoint(map(_STATE, self.drives)):
             return 0  # fast path: every write calls this several times
-        return sum(1 << i for i, drive in enumerate(self.drives) if drive.state in states)
+        return sum(1 << index for index, drive in enumerate(self.drives) if drive.state in states)

@@ -31,7 +31,8 @@ from cluster.register.records import Register
 _SHARD_PATIENCE_SECONDS = 0.5
 _AVOID_SECONDS = 2.0
 _QUEUEING_SECONDS = 0.02  # if even the first reply usually takes so long, the disks limit the reads
-_HEDGE_FACTOR, _MAX_HEDGE_SECONDS = 6, 2.0  # of the usual time to the first reply
+_HEDGE_FACTOR = 6  # a hedge waits for this multiple of the usual time to the first reply
+_MAX_HEDGE_SECONDS = 2.0
 
 
 @attrs.define
@@ -112,7 +113,8 @@ class QuorumQuery:
         self._clock = clock
         self.has_lone_state = False  # see lone_states; `find_newest` sets it
         self.needed = members.electorate.read.needed
-        self._wanted = self._wanted_with_shards = max(self.needed, shards)
+        self._wanted_with_shards = max(self.needed, shards)
+        self._wanted = self._wanted_with_shards  # how many answers the query waits for
         self._first_reply = first_reply
         self._begun = trio.current_time()
         order = order_by_node if shards else order_by_distance
@@ -125,7 +127,9 @@ class QuorumQuery:
         self._readers = readers
         self._overtaken = overtaken
         self._asked_before_hedge: Sequence[int] = ()
-        self._pending = self._answered = 0
+        # These three are numbers of drives, not bitmaps.
+        self._pending = 0
+        self._answered = 0
         self._unasked = len(readers)
         self._wants_chosen = False
         self._round = Round(members.drives, self._on_reply, timer)
@@ -164,9 +168,9 @@ class QuorumQuery:
         if not self._is_enough():
             self._round.reopen()
             seconds = max(least_seconds, trio.current_time() - self._begun)
-            await self._round.wait(
-                most_seconds if self.has_lone_state and self._round.expected else seconds
-            )
+            if self.has_lone_state and self._round.expected:
+                seconds = most_seconds
+            await self._round.wait(seconds)
 
     def find_newest(self) -> tuple[Register, bool]:
         """Returns the newest state among the replies, and whether they show that it is chosen."""
@@ -192,7 +196,10 @@ class QuorumQuery:
         if self.refusals.is_final:
             return True
         if self._wants_chosen:
-            return not self._pending or (self.find_newest()[1] and not self.has_lone_state)
+            if not self._pending:
+                return True
+            _, is_chosen = self.find_newest()
+            return is_chosen and not self.has_lone_state
         return self._answered >= self._wanted or (not self._unasked and not self._pending)
 
     def _ask_next(self, request: Request) -> None:
@@ -258,7 +265,7 @@ class BodySearch:
         self._order = iter(order_by_distance(members.drives, range(len(members.drives))))
         self._pending = 0
         self._read_quorum = members.electorate.read
-        self._lacking = 0
+        self._lacking = 0  # bitmap of the drives that do not have the body
         self._hedge_seconds = 0.0
         self._round = Round(members.drives, self._on_reply, timer)
         self.data: bytes | None = None
@@ -317,15 +324,19 @@ async def ask_each(
 
     def on_reply(index: int, reply: Reply) -> bool:
         nonlocal missing
-        missing -= answers[index] is None
+        if answers[index] is None:
+            missing -= 1
         answers[index] = reply
         return not missing
+
+    def are_most_slow() -> bool:
+        return 2 * asking.expected.bit_count() > len(questions)
 
     asking = Round([drive for drive, _ in questions], on_reply, timer)
     for index, (_, request) in enumerate(questions):
         asking.ask(index, request)
     if missing:
-        await asking.wait(seconds, lambda: 2 * asking.expected.bit_count() > len(questions))
+        await asking.wait(seconds, are_most_slow)
     asking.close()
     return answers
 

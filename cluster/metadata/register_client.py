@@ -104,13 +104,13 @@ class _Newest(msgspec.Struct, frozen=True):
 
     def reading_of(self, chosen: Register) -> Reading:
         """Returns a chosen state with those of its data that the replies have brought."""
-        found: dict[int, bytes] = {}
+        shards: dict[int, bytes] = {}
         for value in self.query.values.values():
             if value.register.ballot == chosen.ballot or value.register.state == chosen.state:
                 if value.bodies:
                     return Reading(chosen.ballot, chosen.state, value.bodies)
-                found.update(value.shards)
-        return Reading(chosen.ballot, chosen.state, {}, found)
+                shards.update(value.shards)
+        return Reading(chosen.ballot, chosen.state, {}, shards)
 
 
 async def _fetch_nothing(_: int) -> None:
@@ -195,7 +195,7 @@ class RegisterClient:
         result may lack either.
 
         Raises:
-            QuorumError: Too few drives replied.
+            QuorumError: Too few drives replied. It is a CorruptRowError if one of them has a corrupt copy.
             StaleBucketError: The bucket is fenced at a higher epoch.
         """
         newest = await self._read_newest(ref, bodies=bodies, shards=shards, ask_all=False)
@@ -230,15 +230,15 @@ class RegisterClient:
         tried = 0
         while True:
             members = self.members_for(ref)
-            tried = tried + 1
-            k = self.layout().code.k if shards else 0
+            tried += 1
+            shards_needed = self.layout().code.k if shards else 0
             request = Query(
                 row=ref.row,
                 epoch=members.epoch,
                 bucket_epoch=ref.bucket_epoch,
                 bodies=bodies,
                 key_space=key_space_of(ref.row),
-                with_shards=k > 0,
+                with_shards=shards_needed > 0,
             )
             # One drive's copy of inline data is enough.
             beside = replace(request, bodies=False) if bodies else None
@@ -250,7 +250,7 @@ class RegisterClient:
                 self._first_reply,
                 self.clock,
                 beside=beside,
-                shards=k,
+                shards=shards_needed,
             )
             begun = trio.current_time()
             await query.run(
@@ -292,7 +292,7 @@ class RegisterClient:
             round_seconds = max(round_seconds, 2 * hedge_seconds)
         while True:
             cover = self.directory.of_key_space(key_space, owner)
-            tried = tried + 1
+            tried += 1
             query = CoverQuery(cover, ask, self.timer, self._overtaken_in_scans)
             begun = trio.current_time()
             await query.run(hedge_seconds=hedge_seconds, round_seconds=round_seconds)
@@ -375,12 +375,12 @@ class RegisterClient:
         row = ref.row
         locks = self._locks
         # `confirm` takes no lock, because the lock's holder may need it to fetch the layout.
-        is_ours = locks.try_acquire(row)
-        if not is_ours:
+        has_lock = locks.try_acquire(row)
+        if not has_lock:
             if early is not None:
                 early.close()  # the preceding writer invalidates these promises
                 early = None
-            is_ours = await locks.acquire(row, self._settings.lock_seconds)
+            has_lock = await locks.acquire(row, self._settings.lock_seconds)
         try:
             operation = self._new_operation(ref, mutation, expect, bodies, op_id)
             if announce is not None:
@@ -398,7 +398,7 @@ class RegisterClient:
                 raise
             dropped = refusal.versions
         finally:
-            if is_ours:
+            if has_lock:
                 locks.release(row)
         release = await self._release(ref, dropped)
         return await self.commit(
@@ -420,15 +420,15 @@ class RegisterClient:
         tasks = [
             TierTask(
                 TaskKind.RELEASE,
-                copy.tier,
-                copy.copy_id,
+                version.tiered.tier,
+                version.tiered.copy_id,
                 owner,
                 reserved=0,
-                version_id=v.version_id,
+                version_id=version.version_id,
                 until_ms=until_ms,
             )
-            for v in versions
-            if (copy := v.tiered) is not None
+            for version in versions
+            if version.tiered is not None
         ]
         for task in tasks:
             try:
@@ -485,6 +485,7 @@ class RegisterClient:
         """Returns the chosen state of a register, writing it back at a new ballot unless it is known to be chosen.
 
         With `rewrite`, the state is always written back, which fences all older ballots and replaces corrupt copies.
+        Raises the errors of `commit`, except those of preconditions.
         """
         operation = replace(self._new_operation(ref, None), rewrite=rewrite)
         done = await self._run_operation(ref, operation)

@@ -59,7 +59,8 @@ class Round:
         self._task: trio.lowlevel.Task | None = None
         self._open: dict[int, Withdraw | None] = {}  # by the drives that have yet to reply
         self._is_worth_waiting: Callable[[], bool] | None = None
-        self._begun = self.deadline = 0.0
+        self._begun = 0.0
+        self.deadline = 0.0
         self.hedge_at = 0.0
         self.on_hedge: Callable[[], None] | None = None
         # Set once the operation may have taken effect, after which it must not be cancelled.
@@ -108,7 +109,8 @@ class Round:
 
     def close(self) -> None:
         """Ignores further replies, withdraws unanswered reads, and breaks the reference cycle with the callbacks."""
-        self._on_reply = self.on_hedge = None
+        self._on_reply = None
+        self.on_hedge = None
         while self._open:
             _, withdraw = self._open.popitem()
             if withdraw is not None:
@@ -169,7 +171,7 @@ class RoundTimer:
     """
 
     def __init__(self, slow_seconds: float = 0.0) -> None:
-        """See RegisterSettings for `slow_seconds`."""
+        """`slow_seconds` is the longest that a round waits in all if it needs slow drives that are in service."""
         self.slow_seconds = slow_seconds
         self._rounds: dict[Round, None] = {}
         self._calls: deque[tuple[float, Callable[[], None]]] = deque()
@@ -224,7 +226,8 @@ class RoundTimer:
         self._checked_at = now
         self._due = math.inf
         while self._calls and self._calls[0][0] <= now:
-            self._calls.popleft()[1]()
+            _, call = self._calls.popleft()
+            call()
         if self._calls:
             self._wake_by(self._calls[0][0] + self._slack)
         for waiting in list(self._rounds):

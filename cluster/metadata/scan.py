@@ -89,7 +89,7 @@ def is_page_due(entries: int, deadline: float) -> bool:
 
 
 class Scanner:
-    """Scans ranges of rows, and merges the pages of the drives."""
+    """Scans ranges of rows, and merges the pages of the drives. It keeps the timing of one listing's queries."""
 
     def __init__(self, registers: RegisterClient, deadline: float = math.inf) -> None:
         """Without a `deadline` (see `is_page_due`), every page but the last is full."""
@@ -107,50 +107,44 @@ class Scanner:
 
         Raises:
             QuorumError: A partition has no read quorum. An incomplete page is never returned.
+            CorruptRowError: A row cannot be read from a quorum because copies of it are corrupt or lost.
+            StaleBucketError: The bucket is fenced at a higher epoch than that of the span.
         """
-        found: list[ScannedRow] = []
+        page: list[ScannedRow] = []
         cursor: RowKey | None = span.start
-        dead = Skip.NOT_LIVE if only_live else Skip.GONE
-        skip = dead
-        rows = limit
-        while cursor is not None and len(found) < limit and not self._is_due(found):
+        skip_dead = Skip.NOT_LIVE if only_live else Skip.GONE
+        skip = skip_dead  # which rows the drives omit
+        wanted = limit  # how many rows the next query asks for
+        while cursor is not None and len(page) < limit and not self._is_due(page):
             if span.stop is not None and cursor >= span.stop:
-                return found, None
-            ask = partial(_scan, span, cursor, min(_PAGE_ROWS, rows), skip)
-            query = await self._query_unless_lost(span, ask, found)
+                return page, None
+            ask = partial(_scan, span, cursor, min(_PAGE_ROWS, wanted), skip)
+            query = await self._query_unless_lost(span, ask, page)
             if query is None:
                 break
             # If one page is not enough, many more may be needed. But what a drive reads beyond the slowest is wasted.
-            rows = min(4 * rows, max(4 * _count_complete(query), _SLICE_ROWS))
-            if skip is dead and (plain := _plain_page(query)) is not None:
-                remaining = limit - len(found)
-                found += [ScannedRow(row.row, row.encoded) for row in plain.rows[:remaining]]
-                cursor = plain.rows[remaining].row if len(plain.rows) > remaining else plain.next
+            wanted = min(4 * wanted, max(4 * _count_complete(query), _SLICE_ROWS))
+
+            plain = _plain_page(query) if skip is skip_dead else None
+            if plain is not None:
+                cursor = _add_plain_rows(page, plain, limit)
                 continue
+
             cursor, merged_rows = _complete_rows(query)
             if skip is Skip.NOTHING:
                 merged_rows = _doubt_lone_rows(merged_rows, self._registers.clock.tick().hlc)
-                skip = dead if all(merged.is_on_all for merged in merged_rows) else skip
-            items = await self._resolve_rows(span, merged_rows, only_live=only_live)
-            for merged, item in zip(merged_rows, items, strict=True):
-                if found and found[-1].prefix_end is not None and merged.row < found[-1].prefix_end:
-                    continue
-                if len(found) == limit:
-                    return found, merged.row
-                if not (
-                    merged.rolled_up
-                    or merged.is_on_all
-                    or skip is Skip.NOTHING
-                    or merged.is_dead(dead)
-                ):
-                    cursor = merged.row
-                    skip = Skip.NOTHING
-                    break
-                if item is not None:
-                    found.append(item)
-            if found and found[-1].prefix_end is not None and cursor is not None:
-                cursor = max(cursor, found[-1].prefix_end)
-        return found, cursor
+                if all(merged.is_on_all for merged in merged_rows):
+                    skip = skip_dead
+            resolved = await self._resolve_rows(span, merged_rows, only_live=only_live)
+            stopped_at = _add_resolved_rows(page, merged_rows, resolved, limit, skip)
+            if stopped_at is not None:
+                if len(page) == limit:
+                    return page, stopped_at
+                # Some drives have omitted this row. Only their dead rows can show whether they have a newer tombstone.
+                cursor = stopped_at
+                skip = Skip.NOTHING
+            cursor = _skip_last_prefix(page, cursor)
+        return page, cursor
 
     async def scan_uploads(
         self,
@@ -173,27 +167,30 @@ class Scanner:
             bucket_epoch=bucket_epoch,
             skips_corrupt=skips_corrupt,
         )
-        found: list[ScannedRow] = []
+        page: list[ScannedRow] = []
         cursor: RowKey | None = span.start
-        page = min(limit, _FIRST_UPLOADS) if prefix else limit
-        while cursor is not None and len(found) < limit:
-            ask = partial(_scan_uploads, bucket, bucket_epoch, cursor, page)
+        wanted = min(limit, _FIRST_UPLOADS) if prefix else limit
+        while cursor is not None and len(page) < limit:
+            ask = partial(_scan_uploads, bucket, bucket_epoch, cursor, wanted)
             cursor, merged_rows = _complete_rows(await self._query(span, ask))
-            page = min(limit, 4 * page)
+            wanted = min(limit, 4 * wanted)
             if cursor is not None and cursor >= stop:
                 cursor = None
             for merged in merged_rows:
                 if merged.row >= stop:
-                    return found, None
-                if len(found) == limit or self._is_due(found):
-                    return found, merged.row
-                item = await self._read_row(span, merged, only_live=False)
-                if item is not None and (state := item.state) is not None and state.uploads:
-                    found.append(item)
-        return found, cursor
+                    return page, None
+                if len(page) == limit or self._is_due(page):
+                    return page, merged.row
+                scanned = await self._read_row(span, merged, only_live=False)
+                if scanned is None:
+                    continue
+                state = scanned.state
+                if state is not None and state.uploads:
+                    page.append(scanned)
+        return page, cursor
 
-    def _is_due(self, found: Sequence[ScannedRow]) -> bool:
-        return is_page_due(len(found), self._deadline)
+    def _is_due(self, page: Sequence[ScannedRow]) -> bool:
+        return is_page_due(len(page), self._deadline)
 
     async def _query(self, span: Span, ask: AskCover) -> CoverQuery:
         begun = trio.current_time()
@@ -204,13 +201,13 @@ class Scanner:
         return query
 
     async def _query_unless_lost(
-        self, span: Span, ask: AskCover, found: Sequence[ScannedRow]
+        self, span: Span, ask: AskCover, page: Sequence[ScannedRow]
     ) -> CoverQuery | None:
         """Returns None if a page that may be short has reached a lost range, so that only the next page fails."""
         try:
             return await self._query(span, ask)
         except CorruptRowError:
-            if found and self._deadline < math.inf:
+            if page and self._deadline < math.inf:
                 return None
             raise
 
@@ -221,37 +218,39 @@ class Scanner:
 
         After a crash, most of a page may need one, because a crash loses the chosen flags of the last second.
         """
-        items: list[ScannedRow | None] = [None] * len(merged_rows)
+        resolved: list[ScannedRow | None] = [None] * len(merged_rows)
         unknown: list[int] = []
         resolved_until = b""  # drives with other partitions have other witnesses of a prefix
-        for at, merged in enumerate(merged_rows):
+        for index, merged in enumerate(merged_rows):
             if merged.rolled_up:
                 if merged.row < resolved_until:
                     continue
-                resolved_until = _prefix_item(span, merged.row).prefix_end or b""
+                resolved_until = _common_prefix(span, merged.row).prefix_end or b""
             if merged.is_chosen and not merged.rolled_up:
-                items[at] = _chosen_item(merged.newest, only_live=only_live)
+                resolved[index] = _visible_row(merged.newest, only_live=only_live)
             elif merged.rolled_up and merged.is_agreed and merged.newest.live:
-                items[at] = _prefix_item(span, merged.row)
+                resolved[index] = _common_prefix(span, merged.row)
             else:
-                unknown.append(at)
-        left = iter(unknown)
+                unknown.append(index)
+        pending = iter(unknown)
 
         async def resolve() -> None:
-            for at in left:
-                merged = merged_rows[at]
+            for index in pending:
+                merged = merged_rows[index]
                 if merged.rolled_up:
-                    items[at] = await self._resolve_prefix(span, merged)
+                    resolved[index] = await self._resolve_prefix(span, merged)
                 else:
-                    items[at] = await self._read_row(span, merged, only_live=only_live)
+                    resolved[index] = await self._read_row(span, merged, only_live=only_live)
 
         if unknown:
-            await run_together(*[resolve] * min(len(unknown), _RESOLVED_AT_ONCE))
-        return items
+            workers = [resolve] * min(len(unknown), _RESOLVED_AT_ONCE)
+            await run_together(*workers)
+        return resolved
 
     async def _read_row(
         self, span: Span, merged: "_MergedRow", *, only_live: bool
     ) -> ScannedRow | None:
+        """Resolves a row by a quorum read. Returns None if the listing omits it."""
         row = merged.row
         try:
             state = (await self._registers.read(RegisterRef(row, span.bucket_epoch))).state
@@ -267,12 +266,14 @@ class Scanner:
 
     async def _resolve_prefix(self, span: Span, merged: "_MergedRow") -> ScannedRow | None:
         """Searches a common prefix for a live row."""
-        item = _prefix_item(span, merged.row)
+        prefix = _common_prefix(span, merged.row)
         inside = Span(
-            start=max(item.row, span.start), stop=item.prefix_end, bucket_epoch=span.bucket_epoch
+            start=max(prefix.row, span.start),
+            stop=prefix.prefix_end,
+            bucket_epoch=span.bucket_epoch,
         )
         live, _ = await self.scan(inside, 1, only_live=True)
-        return item if live else None
+        return prefix if live else None
 
 
 def _scan(span: Span, start: RowKey, limit: int, skip: Skip, epoch: int, fraction: float) -> Scan:
@@ -331,6 +332,46 @@ class _MergedRow(msgspec.Struct, frozen=True, gc=False):
         return self.is_chosen and dead.hides(self.newest.flags)
 
 
+def _add_plain_rows(page: list[ScannedRow], plain: Page, limit: int) -> RowKey | None:
+    """Fills the page from rows on which all drives agree, and returns where the scan continues."""
+    room = limit - len(page)
+    page.extend([ScannedRow(row.row, row.encoded) for row in plain.rows[:room]])
+    return plain.rows[room].row if len(plain.rows) > room else plain.next
+
+
+def _add_resolved_rows(
+    page: list[ScannedRow],
+    merged_rows: Sequence[_MergedRow],
+    resolved: Sequence[ScannedRow | None],
+    limit: int,
+    skip: Skip,
+) -> RowKey | None:
+    """Appends the visible rows to the page. Returns the row at which it has stopped, or None if it has used all.
+
+    It stops when the page is full, or at a row that some drives have omitted although it is not known to be dead.
+    """
+    for merged, scanned in zip(merged_rows, resolved, strict=True):
+        prefix_end = page[-1].prefix_end if page else None
+        if prefix_end is not None and merged.row < prefix_end:
+            continue  # another witness of the last common prefix
+        if len(page) == limit:
+            return merged.row
+        was_omitted = skip is not Skip.NOTHING and not (merged.rolled_up or merged.is_on_all)
+        if was_omitted and not merged.is_dead(skip):
+            return merged.row
+        if scanned is not None:
+            page.append(scanned)
+    return None
+
+
+def _skip_last_prefix(page: Sequence[ScannedRow], cursor: RowKey | None) -> RowKey | None:
+    """Returns the cursor, moved past the common prefix with which the page ends, if it ends with one."""
+    prefix_end = page[-1].prefix_end if page else None
+    if cursor is None or prefix_end is None:
+        return cursor
+    return max(cursor, prefix_end)
+
+
 def _plain_page(query: CoverQuery) -> Page | None:
     """Returns the merged page if all drives agree on every row and it has only chosen live rows, which is typical."""
     first, *others = query.pages.values()
@@ -340,8 +381,8 @@ def _plain_page(query: CoverQuery) -> Page | None:
         horizon = _horizon(query)
         copies = Counter(
             (row.row, row.ballot, row.flags & _FLAGS, row.encoded, row.rolled_up)
-            for one in query.pages.values()
-            for row in one.rows
+            for reply in query.pages.values()
+            for row in reply.rows
             if horizon is None or row.row < horizon
         )
         count_asked = _count_asked(query)
@@ -361,7 +402,7 @@ def _count_complete(query: CoverQuery) -> int:
     """Returns about how many rows the pages have below their horizon."""
     horizon = _horizon(query)
     cover = query.cover
-    index, page = next(one for one in query.pages.items() if one[1].next == horizon)
+    index, page = next((index, page) for index, page in query.pages.items() if page.next == horizon)
     return len(page.rows) * len(cover.partitions) // len(cover.voted[index])
 
 
@@ -370,18 +411,19 @@ def _count_asked(query: CoverQuery) -> Callable[[RowKey], int]:
     replied = sum(1 << index for index in query.pages)
     cover = query.cover
     counts = {key: (group.members & replied).bit_count() for key, group in cover.reads.items()}
-    if len(distinct := set(counts.values())) == 1:
+    distinct = set(counts.values())
+    if len(distinct) == 1:
         count = distinct.pop()
         return lambda _: count
     return lambda row: counts[cover.locate(row)]
 
 
-def _prefix_item(span: Span, row: RowKey) -> ScannedRow:
+def _common_prefix(span: Span, row: RowKey) -> ScannedRow:
     cut = row.index(span.delimiter, span.prefix_len) + len(span.delimiter)
     return ScannedRow(RowKey(row[:cut]), b"", end_of(row[:cut]))
 
 
-def _chosen_item(row: ScanRow, *, only_live: bool) -> ScannedRow | None:
+def _visible_row(row: ScanRow, *, only_live: bool) -> ScannedRow | None:
     # Not every copy of a chosen row has the flag CHOSEN.
     is_hidden = not row.flags & LIVE if only_live else row.flags & GONE
     return None if is_hidden else ScannedRow(row.row, row.encoded)
@@ -405,23 +447,24 @@ def _complete_rows(query: CoverQuery) -> tuple[RowKey | None, list[_MergedRow]]:
 
 
 def _merge_equal(copy: ScanRow) -> _MergedRow:
-    known = copy.ballot is not None and copy.flags & CHOSEN != 0
-    return _MergedRow(copy.row, copy, known, known, copy.rolled_up)
+    is_chosen = copy.ballot is not None and copy.flags & CHOSEN != 0
+    return _MergedRow(copy.row, copy, is_chosen, is_chosen, copy.rolled_up)
 
 
 def _merge_copies(row: RowKey, copies: list[ScanRow], asked: int) -> _MergedRow:
+    """Compares the copies of a row. `asked` drives of its partition have replied, but some may have omitted it."""
     newest = max(copies, key=lambda copy: copy.ballot or b"")
     none_corrupt = all(copy.ballot is not None for copy in copies)
+    is_confirmed_by = [copy.chosen and copy.ballot == newest.ballot for copy in copies]
+    is_on_all = len(copies) == asked
     return _MergedRow(
-        row,
-        newest,
-        none_corrupt and any(copy.chosen and copy.ballot == newest.ballot for copy in copies),
-        none_corrupt
-        and len(copies) == asked
-        and all(copy.chosen and copy.ballot == newest.ballot for copy in copies),
-        any(copy.rolled_up for copy in copies),
-        len(copies) == asked,
-        len(copies) == 1 < asked and not newest.flags & GONE,
+        row=row,
+        newest=newest,
+        is_chosen=none_corrupt and any(is_confirmed_by),
+        is_agreed=none_corrupt and is_on_all and all(is_confirmed_by),
+        rolled_up=any(copy.rolled_up for copy in copies),
+        is_on_all=is_on_all,
+        is_lone=len(copies) == 1 and asked > 1 and not newest.flags & GONE,
     )
 
 

@@ -28,7 +28,8 @@ class _Series(Generic[_T]):
     async def run_next(self, read: Callable[[], Awaitable[_T]]) -> None:
         """Runs one read. If it is cancelled, another caller takes over."""
         self.begun += 1
-        ended = self.running = trio.Event()
+        ended = trio.Event()
+        self.running = ended
         try:
             self.outcome = await read()
         except ClusterError as error:

@@ -56,9 +56,9 @@ async def _read_batch(registers: RegisterClient, buckets: Sequence[BucketId]) ->
         replies = await registers.ask_each(questions)
         totals += [reply.counts if isinstance(reply, DriveCounts) else () for reply in replies]
         if totals and all(len(counts) == len(buckets) for counts in totals):
-            return (
-                totals[0] if len(totals) == 1 else list(map(add_counts, zip(*totals, strict=True)))
-            )
+            if len(totals) == 1:
+                return totals[0]
+            return list(map(add_counts, zip(*totals, strict=True)))
     raise UnavailableError("too few drives can report the usage now")
 
 
@@ -67,19 +67,24 @@ def _choose_drives(query: CoverQuery) -> dict[int, list[PartitionId]]:
     cover = query.cover
     missed = _count_missed(query)
     chosen = dict[PartitionId, int]()
-    for index in sorted(
-        query.counts, key=lambda at: (missed[cover.drives[at].drive_id], -len(cover.voted[at]))
-    ):
+
+    def rank(index: int) -> tuple[int, int]:
+        return missed[cover.drives[index].drive_id], -len(cover.voted[index])
+
+    for index in sorted(query.counts, key=rank):
         voted = set(cover.voted[index])
         for partition in cover.voted[index]:
-            if partition not in chosen:
-                family = family_of(partition, query.counts[index].tagged_mask, cover.mask)
-                if voted.issuperset(
-                    family
-                ):  # it also takes the members that others had, to count it as a whole
-                    chosen |= dict.fromkeys(family, index)
+            if partition in chosen:
+                continue
+            # After a split, the drive's totals may not tell the partitions of a family apart yet. It then counts
+            # the whole family, including the members for which another drive was chosen.
+            family = family_of(partition, query.counts[index].tagged_mask, cover.mask)
+            if voted.issuperset(family):
+                chosen |= dict.fromkeys(family, index)
+    if len(chosen) != len(cover.partitions):
+        return {}
     by_drive: dict[int, list[PartitionId]] = {}
-    for partition, index in chosen.items() if len(chosen) == len(cover.partitions) else ():
+    for partition, index in chosen.items():
         by_drive.setdefault(index, []).append(partition)
     return by_drive
 
@@ -91,6 +96,10 @@ def _count_missed(query: CoverQuery) -> Counter[DriveId]:
     for reply in query.counts.values():
         for hint, partition in zip(reply.hints, reply.hinted, strict=False):
             members = cover.partitions.get(PartitionId(partition))
-            drives = enumerate(members.drives if members is not None else ())
-            missed.update(drive.drive_id for position, drive in drives if hint >> position & 1)
+            if members is None:
+                continue
+            # A hint is the bitmap of the positions that have missed a row.
+            for position, drive in enumerate(members.drives):
+                if hint >> position & 1:
+                    missed[drive.drive_id] += 1
     return missed

@@ -67,6 +67,7 @@ class ProcessLocks:
 
 
 def _offset_of(row: RowKey) -> int:
+    """Returns where a register's two bytes are in the lock file: a multiple of 4 that is a valid signed offset."""
     return xxhash.xxh3_64_intdigest(row) >> 4 << 2
 
 
@@ -124,6 +125,7 @@ class WriteLocks:
         queue = self._queues[row]
         if queue.waiters:
             queue.advanced_at = trio.current_time()
-            queue.waiters.popitem(last=False)[0].set()
+            is_first, _ = queue.waiters.popitem(last=False)
+            is_first.set()
         else:
             del self._queues[row]
