@@ -14,9 +14,8 @@ _PAGE_ROWS = 128  # rows per read of the index at most
 _FIRST_ROWS = 16
 _SEEK_ROWS = 4  # rows per read while the common prefixes are large
 
-ScanPage: TypeAlias = Callable[
-    [RowKey, RowKey | None, int], tuple[list[ScanRow], RowKey | None]
-]  # (start, stop, limit) -> (rows, next cursor)
+# Takes a start, a stop and a limit, and returns rows and the next cursor.
+ScanPage: TypeAlias = Callable[[RowKey, RowKey | None, int], tuple[list[ScanRow], RowKey | None]]
 
 
 def roll_up(
@@ -33,11 +32,11 @@ def roll_up(
     Returns the rows and the next cursor, which is None at the end of the range. It seeks past a large prefix, which
     thus costs about one page of the index, and reads small prefixes and plain keys in bulk.
     """
-    found: list[ScanRow] = []
+    listed: list[ScanRow] = []
     cursor: RowKey | None = start
     seen = 0
     count = _FIRST_ROWS
-    while cursor is not None and len(found) < limit and seen < ROWS_SEEN:
+    while cursor is not None and len(listed) < limit and seen < ROWS_SEEN:
         count = min(count, _PAGE_ROWS, ROWS_SEEN - seen)
         page, cursor = scan(cursor, stop, count)
         seen += count
@@ -47,20 +46,33 @@ def roll_up(
             if row.row < skip_to:
                 continue
             used += 1
-            if len(found) == limit:
-                return found, row.row
+            if len(listed) == limit:
+                return listed, row.row
             cut = row.row.find(delimiter, prefix_len)
             if cut < 0:
-                found.append(row)
-            elif row.live or not row.chosen or row.ballot is None:
-                found.append(replace(row, rolled_up=True))
+                listed.append(row)
+            elif _may_be_live(row):
+                listed.append(replace(row, rolled_up=True))
                 end = successor(row.row[: cut + len(delimiter)])
                 if end is None:
-                    return found, None
+                    return listed, None
                 skip_to = end
         if cursor is not None and cursor < skip_to:
             cursor = RowKey(skip_to)
         if not has_time():
             break
-        count = _SEEK_ROWS if used == 1 < len(page) else 8 * (used or count)
-    return found, cursor
+        count = _plan_next_read(count, len(page), used)
+    return listed, cursor
+
+
+def _may_be_live(row: ScanRow) -> bool:
+    """Returns False only for a row that is intact, known to be chosen, and without a live version."""
+    return row.live or not row.chosen or row.ballot is None
+
+
+def _plan_next_read(requested: int, returned: int, used: int) -> int:
+    """Returns how many rows to read next, given how many of the last read's rows were not skipped."""
+    is_in_large_prefix = used == 1 and returned > 1
+    if is_in_large_prefix:
+        return _SEEK_ROWS
+    return 8 * (used or requested)

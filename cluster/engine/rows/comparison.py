@@ -204,18 +204,18 @@ class RowComparison:
     def _list_missing(self, request: ListMissing) -> list[MissingRow]:
         """Lists missing and undecided rows, dropping those of deleted buckets, which can never be repaired."""
         dead = self._acceptor.control.dead
-        found = []
+        listed = []
         # Half of the page for each kind, so that neither starves the other.
         half = 0 if request.only_corrupt else (request.limit + 1) // 2
         undecided = self._rows.undecided.due(request, half, trio.current_time())
         missing = self._rows.missing.first(request, request.limit - len(undecided))
-        for item in undecided + missing:
-            if bucket_of(item.row) in dead:
-                self._rows.missing.drop(item.row)
-                self._rows.undecided.drop(item.row)
+        for missing_row in undecided + missing:
+            if bucket_of(missing_row.row) in dead:
+                self._rows.missing.drop(missing_row.row)
+                self._rows.undecided.drop(missing_row.row)
             else:
-                found.append(item)
-        return found
+                listed.append(missing_row)
+        return listed
 
     async def find_undecided(self, cursors: ScanCursors) -> None:
         """Searches the next page of stored rows for rows that are not marked as chosen. Raises DriveError.
@@ -437,7 +437,10 @@ class RowComparison:
                     following,
                     control.gc_floor,
                     control.ceiling_ms,
-                    [BucketFence(b, epoch, b in dead, is_swept(b)) for b, epoch in fences],
+                    [
+                        BucketFence(bucket, epoch, bucket in dead, is_swept(bucket))
+                        for bucket, epoch in fences
+                    ],
                 )
             )
 
@@ -448,7 +451,7 @@ def _find_unchosen(
     start: RowKey, index: IndexReads
 ) -> tuple[list[RowAt], dict[RowKey, int], RowKey | None]:
     rows, following = index.find_unchosen(start, _SEARCHED_ROWS)
-    return rows, index.flags_of([one.row for one in rows]), following
+    return rows, index.flags_of([unchosen.row for unchosen in rows]), following
 
 
 def _served_partitions(holdings: Holdings, request: Sync) -> set[int]:
@@ -481,15 +484,15 @@ def _read_page(
     size = 0
     for _ in range(ROWS_PASSED // request.limit + 1):
         listed = index.scan_flags(cursor, request.stop, request.limit)
-        found = [(key, flags) for key, _, flags in listed if holdings.locate(key) in wanted]
-        for at in range(0, len(found), _ROWS_AT_A_TIME):
-            if at and not index.has_time():
-                return rows, found[at][0]
-            some = dict(found[at : at + _ROWS_AT_A_TIME])
-            for key, head in sorted(index.heads(list(some)).items()):
+        flagged = [(key, flags) for key, _, flags in listed if holdings.locate(key) in wanted]
+        for offset in range(0, len(flagged), _ROWS_AT_A_TIME):
+            if offset and not index.has_time():
+                return rows, flagged[offset][0]
+            flags_by_key = dict(flagged[offset : offset + _ROWS_AT_A_TIME])
+            for key, head in sorted(index.heads(list(flags_by_key)).items()):
                 if len(rows) == request.limit or (rows and size >= request.max_bytes):
                     return rows, key
-                row = _sync_row(key, some[key], head, index, request.max_bytes - size)
+                row = _sync_row(key, flags_by_key[key], head, index, request.max_bytes - size)
                 size += len(key) + len(row.encoded) + sum(map(len, row.bodies.values())) + 64
                 rows.append(row)
         if len(listed) < request.limit:

@@ -77,7 +77,7 @@ def _read_some(
 ) -> list[tuple[HeadRow, list[Part], set[DataId]]]:
     """Reads some rows of a bucket, each with the parts that it references and the data that it recently removed."""
     stop = successor(bucket)
-    found = []
+    rows = []
     left = _PARTS_AT_A_TIME
     for head in index.scan_heads(
         RowKey(bucket), None if stop is None else RowKey(stop), ROWS_AT_A_TIME
@@ -88,11 +88,11 @@ def _read_some(
             state = decode_state(head.state)
             removed.update(*(applied.removed for applied in state.ring))
             parts = named_parts(state, partial(_read_body, index, head))
-        found.append((head, parts, removed))
+        rows.append((head, parts, removed))
         left -= len(parts)
         if left <= 0:
             break
-    return found
+    return rows
 
 
 def _read_body(index: IndexReads, head: HeadRow, body: BodyId) -> bytes | None:

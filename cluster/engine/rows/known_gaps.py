@@ -37,8 +37,8 @@ class KnownGaps:
 
     def __contains__(self, row: RowKey) -> bool:
         """Returns whether the row is known not to exist."""
-        at = bisect_left(self._starts, row) - 1
-        if at < 0 or row >= self._ends[self._starts[at]]:
+        index = bisect_left(self._starts, row) - 1
+        if index < 0 or row >= self._ends[self._starts[index]]:
             return False
         self._backoff = 1
         return True
@@ -49,9 +49,14 @@ class KnownGaps:
             self._written.add(row)
         starts = self._starts
         ends = self._ends
-        at = bisect_left(starts, row)
-        if at and row < (end := ends[start := starts[at - 1]]):
-            starts[at:at] = (row,)  # ten times as fast as `insert`, which moves the rest one by one
+        index = bisect_left(starts, row)
+        if index == 0:
+            return
+        start = starts[index - 1]
+        end = ends[start]
+        if row < end:
+            # This is ten times as fast as `insert`, which moves the rest one by one.
+            starts[index:index] = (row,)
             ends[start] = row
             ends[row] = end
             if len(starts) > self._limit:

@@ -62,16 +62,16 @@ class ListingPages:
     def show_counts(self, request: ReadCounts, reply: ReplyTo) -> None:
         """Replies with the totals of some buckets."""
 
-        def on_read(found: Reply | None, error: str) -> None:
-            self._rows.reply_when_durable(_DURABLE, reply, found or Failed(error))
+        def on_read(counts: Reply | None, error: str) -> None:
+            self._rows.reply_when_durable(_DURABLE, reply, counts or Failed(error))
 
         holdings = self._acceptor.holdings
         voted = {
-            p.partition
-            for p in holdings.of_key_space(KeySpace.OBJECTS)
-            if p.role is DriveRole.VOTER
+            place.partition
+            for place in holdings.of_key_space(KeySpace.OBJECTS)
+            if place.role is DriveRole.VOTER
         }
-        asked = {PartitionId(one) for one in request.partitions} or voted
+        asked = {PartitionId(partition) for partition in request.partitions} or voted
         refusal = self._acceptor.check_epoch(request.epoch)
         if refusal is not None or not asked or not asked <= voted:
             reply(refusal or REBUILDING)
@@ -132,14 +132,14 @@ class ListingPages:
             if lost == request.start:
                 return ROW_DAMAGED
             rows = index.uploads(request.start, lost or stop, request.limit)
-            found: list[ScanRow] = []
-            for at in range(0, len(rows), _UPLOADS_AT_A_TIME):
-                if at and not index.has_time():
-                    return Page(found, rows[at])
-                some = rows[at : at + _UPLOADS_AT_A_TIME]
-                voted = find_voted_rows(holdings, some)
-                found += [ScanRow(row, None, 0, b"") for row in some if row in voted]
-            return Page(found, RowKey(rows[-1] + b"\0") if len(rows) == request.limit else lost)
+            listed: list[ScanRow] = []
+            for offset in range(0, len(rows), _UPLOADS_AT_A_TIME):
+                if offset and not index.has_time():
+                    return Page(listed, rows[offset])
+                keys = rows[offset : offset + _UPLOADS_AT_A_TIME]
+                voted = find_voted_rows(holdings, keys)
+                listed += [ScanRow(row, None, 0, b"") for row in keys if row in voted]
+            return Page(listed, RowKey(rows[-1] + b"\0") if len(rows) == request.limit else lost)
 
         def on_read(page: Reply | None, error: str) -> None:
             self._rows.reply_when_durable(_DURABLE, reply, page or Failed(error))
@@ -186,8 +186,8 @@ def _read_counts(
     if index.losses.lacks_totals:
         return NotVoting("the drive is counting its rows again")
     tagged = holdings.tagged_mask
-    is_whole = all(asked >= set(family_of(one, tagged, holdings.mask)) for one in asked)
-    tags = [holdings.tag_of(one) for one in asked]
+    is_whole = all(asked >= set(family_of(partition, tagged, holdings.mask)) for partition in asked)
+    tags = [holdings.tag_of(partition) for partition in asked]
     hints = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS))
     return DriveCounts(
         counts=index.totals(buckets, tags) if is_whole else [],

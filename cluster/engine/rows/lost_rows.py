@@ -37,7 +37,7 @@ class LostRows:
     @property
     def first_ranges(self) -> tuple[tuple[RowKey, RowKey], ...]:
         """See DriveStatus.lost_ranges."""
-        return tuple((one.start, one.stop) for one in self.losses().ranges[:_SHOWN_RANGES])
+        return tuple((lost.start, lost.stop) for lost in self.losses().ranges[:_SHOWN_RANGES])
 
     async def name(
         self,

@@ -93,7 +93,7 @@ class OutdatedRows:
         self._commits.schedule()
 
     async def begin_census(self) -> Census | None:
-        """Returns None if no census is needed, or the feature level is too low for one. Raises DriveError."""
+        """Begins a count of the outdated rows, or returns None if none is needed. Raises DriveError."""
         if self._recoded_since is None:
             stored = await self._reads.run(lambda index: index.value(_NAME))
             if self._recoded_since is None:
@@ -117,16 +117,16 @@ class OutdatedRows:
         self, start: RowKey, limit: int = _PAGE_ROWS
     ) -> tuple[list[OutdatedRow], RowKey | None]:
         """Returns the outdated ones of the next rows, and the start of the next page. Raises DriveError."""
-        found, following = await self._reads.run_scan(
+        page, following = await self._reads.run_scan(
             partial(_find_outdated, self._acceptor.holdings, start, limit)
         )
         dead = self._acceptor.control.dead
-        return [one for one in found if bucket_of(one.row) not in dead], following
+        return [outdated for outdated in page if bucket_of(outdated.row) not in dead], following
 
     async def includes(self, row: RowKey) -> bool:
         """Returns whether a row is outdated. Raises DriveError."""
-        found, _ = await self.read_page(row, 1)
-        return any(one.row == row for one in found)
+        page, _ = await self.read_page(row, 1)
+        return any(outdated.row == row for outdated in page)
 
 
 def _find_outdated(
@@ -134,15 +134,17 @@ def _find_outdated(
 ) -> tuple[list[OutdatedRow], RowKey | None]:
     """Reads a page. A corrupt row is skipped, because nobody can read its state, and a repair is an arrival."""
     heads = index.checked_heads(start, None, limit)
-    found = []
-    for head in (head for _, head in heads if head is not None):
+    page = []
+    for _, head in heads:
+        if head is None:
+            continue
         outdated = [part for part in _list_parts(head, index) if holdings.is_outdated(part)]
         holding = holdings.find(head.row) if outdated else None
         # The rows of a former drive are never updated, and are about to be deleted.
         if holding is not None and holding.role is not DriveRole.FORMER:
             size = sum(part.size for part in outdated)
-            found.append(OutdatedRow(head.row, head.ballot, holding, size))
-    return found, RowKey(heads[-1][0] + b"\0") if len(heads) == limit else None
+            page.append(OutdatedRow(head.row, head.ballot, holding, size))
+    return page, RowKey(heads[-1][0] + b"\0") if len(heads) == limit else None
 
 
 def _list_parts(head: HeadRow, index: IndexReads) -> Iterator[Part]:
@@ -150,7 +152,13 @@ def _list_parts(head: HeadRow, index: IndexReads) -> Iterator[Part]:
     with suppress(msgspec.DecodeError):
         versions = decode_state(head.state).versions
         yield from (part for version in versions for part in version.parts)
-        others = {one.body.id for one in versions if one.body is not None and not one.body.count}
+        inline = {
+            version.body.id
+            for version in versions
+            if version.body is not None and not version.body.count
+        }
         for body, rowid in unpack_bodies(head.bodies).items():
+            if body in inline:
+                continue
             with suppress(msgspec.DecodeError):
-                yield from () if body in others else decode_parts(index.body(rowid) or b"")
+                yield from decode_parts(index.body(rowid) or b"")

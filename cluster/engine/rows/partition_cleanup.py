@@ -117,7 +117,9 @@ class PartitionCleanup:
     def _queue_wanted(self, removed: Sequence[ShardRow], before: Holdings) -> None:
         """Queues the shards for repair that a layout has given back to the drive while they were being removed."""
         holdings = self._registers.holdings
-        for shard in removed if holdings is not before else ():
+        if holdings is before:
+            return
+        for shard in removed:
             if holdings.keeps_shard(shard.owner, shard.position):
                 self._commits.batch.repair[shard.data_id, shard.position] = shard.owner
                 self._commits.schedule()

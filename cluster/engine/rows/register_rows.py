@@ -173,8 +173,8 @@ class RegisterRows:
         if errors:
             raise DriveError("the index cannot be read")
 
-    def _on_read(self, found: FoundHeads, wanted: list[RowKey], error: str) -> None:
-        rows = found.rows
+    def _on_read(self, heads: FoundHeads, wanted: list[RowKey], error: str) -> None:
+        rows = heads.rows
         for key in wanted:
             waiting = self._waiting.pop(key, [])
             is_kept = key not in self._not_kept
@@ -184,18 +184,16 @@ class RegisterRows:
                     reply(Failed(error))
                 continue
             row = self.cache.get(key)
-            if row is None and key in found.lost:
+            if row is None and key in heads.lost:
                 # It counts as corrupt, but only while its range lasts. It cannot be repaired on its own.
                 row = decode_row(None, {})
                 is_kept = False
                 self.cache.put(key, row)
             elif row is None:
-                is_stored = key in rows
-                row = (
-                    decode_row(rows[key], found.bodies, found.flags.get(key, 0))
-                    if is_stored
-                    else Row(BOTTOM, {}, 0, 0)
-                )
+                if key in rows:
+                    row = decode_row(rows[key], heads.bodies, heads.flags.get(key, 0))
+                else:
+                    row = Row(BOTTOM, {}, 0, 0)
                 self.cache.put(key, row)
                 if row.register is None:
                     self.on_corrupt()
@@ -282,7 +280,6 @@ class RegisterRows:
     def write(self, key: RowKey, row: Row, write: WriteRow) -> None:
         """Adds an accepted state to the open batch, and sets `row.seq` to the number of that batch."""
         self._on_write(key)
-        commits = self._commits
         batch = self._commits.batch
         old = row.register.state if row.register is not None else BOTTOM.state
         register = write.register
@@ -290,7 +287,7 @@ class RegisterRows:
         row.tag = self._acceptor.holdings.tag_of(write.holding.partition)
         self.bodies.write(row, old, write)
         # If the drive missed intermediate states, only the op ring records the data that they removed.
-        row.has_gap = row.has_gap or write.missed
+        row.has_gap |= write.missed
         if write.names_data or state.uploads or old.uploads:
             self._write_dependents(key, row, old, write)
         if is_shared(key):
@@ -298,7 +295,7 @@ class RegisterRows:
         if not state.versions or old.uploads:
             self.deletions += 1
         row.register = register
-        row.seq = commits.seq
+        row.seq = self._commits.seq
         if row.has_old_lists and register.chosen:
             self.bodies.drop_old_lists(row, state)
         encoded = write.encoded
@@ -314,17 +311,23 @@ class RegisterRows:
         if state.changes:
             self.outbox.note_write()
         if register.chosen:
-            self.outbox.note_chosen(key, register)
-            if write.missed:
-                row.closed_uploads += tuple(done.upload_id for done in state.done)
-            self.superseded.discard_replaced(key, row, register)
-            self.unreferenced.note_chosen(key, state)
-            self.undecided.drop(key)
+            self._on_chosen_write(key, row, write)
         else:
             self.undecided.add(key, register.ballot, trio.current_time())
         self.missing.drop_up_to(key, register.ballot)
         self.cache.put_again(key, row, len(encoded) + sum(map(len, row.body_data.values())))
-        commits.schedule()
+        self._commits.schedule()
+
+    def _on_chosen_write(self, key: RowKey, row: Row, write: WriteRow) -> None:
+        """Does the work of a LEARN for a state that is already known to be chosen when it is written."""
+        register = write.register
+        self.outbox.note_chosen(key, register)
+        if write.missed:
+            # The drive may also have missed the states that closed these uploads.
+            row.closed_uploads += tuple(done.upload_id for done in register.state.done)
+        self.superseded.discard_replaced(key, row, register)
+        self.unreferenced.note_chosen(key, register.state)
+        self.undecided.drop(key)
 
     def write_corrupt(self, key: RowKey, row: Row, *, has_changes: bool = False) -> None:
         """Adds a row that fails its checksum to the open batch, in the place of one whose state is unknown.
@@ -336,7 +339,9 @@ class RegisterRows:
         row.register = None
         row.seq = self._commits.seq
         row.tag = holdings.tag_of(holdings.locate(key))
-        flags = CHOSEN | LIVE | row.tag | (CHANGES if has_changes else 0)
+        flags = CHOSEN | LIVE | row.tag
+        if has_changes:
+            flags |= CHANGES
         self._commits.batch.heads[key] = HeadRow(key, BALLOT_ZERO, flags, b"", b"", is_corrupt=True)
         self._gaps.add_row(key)
         self._acceptor.corrupt_bound(key)
@@ -414,10 +419,14 @@ class RegisterRows:
         held = row.register
         key = named.row
         batch = self._commits.batch
-        if held is None or (dropped := message.apply(named, held.state)) is None:
+        if held is None:
+            return
+        dropped = message.apply(named, held.state)
+        if dropped is None:
             return
         state, encoded = dropped
-        register = row.register = Register(held.ballot, state, held.chosen)
+        register = Register(held.ballot, state, held.chosen)
+        row.register = register
         row.flag_seq = self._commits.seq
         if key in batch.heads:
             batch.heads[key] = _head_row(key, register, encoded, row)
@@ -500,4 +509,6 @@ def _flags_of(register: Register) -> int:
         flags = 0 if state.uploads else GONE
     if register.chosen:
         flags |= CHOSEN
-    return flags | CHANGES if state.changes else flags
+    if state.changes:
+        flags |= CHANGES
+    return flags

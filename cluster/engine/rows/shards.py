@@ -207,9 +207,10 @@ class ShardRows:
 
         async def remove_strays(shards: Sequence[ShardRow]) -> None:
             if set_aside is not None:
-                files = {one.data_id: one.position for one in shards if one.body is None}
-                if corrupt := await self.read(lambda index: index.lacking(list(files))):
-                    await set_aside([(one, files[one]) for one in corrupt])
+                files = {shard.data_id: shard.position for shard in shards if shard.body is None}
+                corrupt = await self.read(lambda index: index.lacking(list(files)))
+                if corrupt:
+                    await set_aside([(data_id, files[data_id]) for data_id in corrupt])
             await self._remove(shards, unlink)
 
         is_more = await self._registers.sweep()
@@ -217,12 +218,13 @@ class ShardRows:
         if self._registers.is_gc_paused:
             return 0.0 if is_more else None
         now = self._registers.clock.now_ms() + early_ms
-        found = [] if self._no_garbage.is_known else await self._find_garbage(now, limit)
-        if found:
-            shards = [shard for _, _, some in found for shard in some]
-            await self._remove(shards, unlink, bodies=[data_id for data_id, _, _ in found])
-        if len(found) == limit:
-            return (now - found[-1][1]) / 1000
+        garbage = [] if self._no_garbage.is_known else await self._find_garbage(now, limit)
+        if garbage:
+            shards = [shard for _, _, shards_of_body in garbage for shard in shards_of_body]
+            await self._remove(shards, unlink, bodies=[data_id for data_id, _, _ in garbage])
+        if len(garbage) == limit:
+            _, last_due_ms, _ = garbage[-1]
+            return (now - last_due_ms) / 1000
         return 0.0 if is_more else None
 
     @property
@@ -241,11 +243,11 @@ class ShardRows:
         until = self._registers.clock.now_ms() + due_within_ms
 
         def read_page(index: IndexReads) -> dict[int, list[DataId]]:
-            found = index.due_garbage(until, _GARBAGE_PAGE, after_ms)
-            if len(found) == _GARBAGE_PAGE:
-                found = index.due_garbage(found[-1][1], sys.maxsize, after_ms)
+            garbage = index.due_garbage(until, _GARBAGE_PAGE, after_ms)
+            if len(garbage) == _GARBAGE_PAGE:
+                garbage = index.due_garbage(garbage[-1][1], sys.maxsize, after_ms)
             return {
-                due: [body for body, _ in group] for due, group in groupby(found, itemgetter(1))
+                due: [body for body, _ in group] for due, group in groupby(garbage, itemgetter(1))
             }
 
         return await self.scan(read_page)
@@ -297,13 +299,16 @@ class ShardRows:
 
     async def _find_garbage(self, now: int, limit: int) -> list[_DueGarbage]:
         def find(index: IndexReads) -> tuple[list[_DueGarbage], bool]:
-            due = [(d, at, index.shards_of(d)) for d, at in index.due_garbage(now, limit)]
+            due = [
+                (data_id, due_ms, index.shards_of(data_id))
+                for data_id, due_ms in index.due_garbage(now, limit)
+            ]
             return due, not index.due_garbage(sys.maxsize, 1)
 
         end_read = self._no_garbage.begin_read()
-        found, is_empty = await self.scan(find)
+        garbage, is_empty = await self.scan(find)
         end_read(is_empty)
-        return found
+        return garbage
 
     async def _remove(
         self,
@@ -315,7 +320,9 @@ class ShardRows:
         removing = {(shard.data_id, shard.position) for shard in shards}
         self._removing |= removing
         try:
-            await unlink([(one.data_id, one.position) for one in shards if one.body is None])
+            await unlink(
+                [(shard.data_id, shard.position) for shard in shards if shard.body is None]
+            )
         except BaseException:
             self._removing -= removing
             raise

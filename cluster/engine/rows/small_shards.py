@@ -51,14 +51,14 @@ class SmallShards:
     def _read_waiting(self, index: IndexReads) -> _Found:
         """Runs in the reader's thread, while more requests may be appended."""
         data = [data_id for data_id, _ in self._waiting.copy()]
-        found = index.small_shards(data)
-        return [found.get(data_id, {}) for data_id in data]
+        shards = index.small_shards(data)
+        return [shards.get(data_id, {}) for data_id in data]
 
-    def _deliver(self, found: _Found | None, _error: str) -> None:
-        found = found or [{} for _ in self._waiting]
-        answered = self._waiting[: len(found)]
-        self._waiting = self._waiting[len(found) :]
+    def _deliver(self, results: _Found | None, _error: str) -> None:
+        results = results or [{} for _ in self._waiting]
+        answered = self._waiting[: len(results)]
+        self._waiting = self._waiting[len(results) :]
         if self._waiting:
             self._reads.submit(self._read_waiting, self._deliver)
-        for (_, then), shards in zip(answered, found, strict=True):
+        for (_, then), shards in zip(answered, results, strict=True):
             then(shards)

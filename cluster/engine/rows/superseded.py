@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from cluster.base.clock import Ballot
 from cluster.base.ids import DataId, RowKey, UploadId
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
@@ -13,7 +14,7 @@ from cluster.engine.rows.queues.reference_checks import ReferenceChecks
 from cluster.register.keys import bucket_of, end_of, is_part, part_row
 from cluster.register.messages import ScanRow
 from cluster.register.mutations import record_data
-from cluster.register.records import BodyId, KeyState, Register, decode_parts, decode_state
+from cluster.register.records import BodyId, KeyState, Register, Version, decode_parts, decode_state
 from cluster.register.spill import has_moved, may_have_moved
 from cluster.register.tiering import final_below
 
@@ -56,28 +57,8 @@ class SupersededData:
             return  # it replaced nothing, or a small object
         still_open = {upload.upload_id for upload in state.uploads}
         if not is_part(key):
-            referred = record_data(state)
-            # A superseded version was not necessarily deleted. It may have moved to a spill register.
-            gone = [version for version in row.superseded if not has_moved(version, state)]
-            removed = {part.data_id for version in gone for part in version.parts}
-            for applied in state.ring if row.has_gap else state.ring[-1:]:
-                removed.update(applied.removed)
-            recoded = _find_recoded(state)
-            self.discard(removed - referred - recoded)
-            self.discard(recoded, is_recoded=True)
-            for version, rowid in row.old_lists:
-                body = version.body
-                upload = version.upload_id
-                assert body is not None
-                if row.body_rowids.get(body.id) == rowid:
-                    continue  # the state that dropped the list was never chosen
-                # The parts must stay if the state that added the list was never chosen, or if the version moved.
-                is_needed = body.id in row.body_rowids or upload in still_open
-                if is_needed or has_moved(version, state):
-                    self._commits.batch.drop_bodies.add(rowid)
-                    self._commits.schedule()
-                else:
-                    self._discard_list(key, row, register, rowid, upload)
+            self._discard_removed_data(row, state)
+            self._drop_old_lists(key, row, register, still_open)
         for upload in row.closed_uploads:
             if upload not in still_open:  # the state that closed it was chosen
                 self._close_upload(key, upload, row, register)
@@ -85,6 +66,37 @@ class SupersededData:
         row.old_lists = ()
         row.closed_uploads = ()
         row.has_gap = False
+
+    def _discard_removed_data(self, row: Row, chosen: KeyState) -> None:
+        """Discards the data that the record itself has referred to, and no longer does."""
+        # A superseded version was not necessarily deleted. It may have moved to a spill register.
+        deleted = [version for version in row.superseded if not has_moved(version, chosen)]
+        removed = {part.data_id for version in deleted for part in version.parts}
+        # If the drive has missed states, only the op ring tells what they removed.
+        operations = chosen.ring if row.has_gap else chosen.ring[-1:]
+        for applied in operations:
+            removed.update(applied.removed)
+        recoded = _find_recoded(chosen)
+        self.discard(removed - record_data(chosen) - recoded)
+        self.discard(recoded, is_recoded=True)
+
+    def _drop_old_lists(
+        self, key: RowKey, row: Row, chosen: Register, still_open: set[UploadId]
+    ) -> None:
+        """Drops the long part lists that the chosen state lacks, and their parts unless something still needs them."""
+        for version, rowid in row.old_lists:
+            body = version.body
+            upload = version.upload_id
+            assert body is not None
+            if row.body_rowids.get(body.id) == rowid:
+                continue  # the state that dropped the list was never chosen
+            # The parts must stay if the state that added the list was never chosen, or if the version moved.
+            is_needed = body.id in row.body_rowids or upload in still_open
+            if is_needed or has_moved(version, chosen.state):
+                self._commits.batch.drop_bodies.add(rowid)
+                self._commits.schedule()
+            else:
+                self._discard_list(key, row, chosen, rowid, upload)
 
     def discard(self, data: set[DataId], *, is_recoded: bool = False) -> None:
         """Marks unreferenced data as garbage. The grace period lets reads in flight finish."""
@@ -103,13 +115,16 @@ class SupersededData:
         checks, because a list with copies that was not chosen may be proposed again.
         """
         referred = set(record_data(chosen.state))
-        made = next((v for v in chosen.state.versions if upload and v.upload_id == upload), None)
-        has_list = made is not None and made.body is not None and made.body.count > 0
+        made = _find_made_by(upload, chosen.state) if upload else None
+        new_list = _part_list_of(made)
+        has_list = new_list is not None
 
         def on_old(data: bytes | None, _: str) -> None:
             if data is not None:
                 parts = [
-                    p for p in decode_parts(data) if made is None or p.intro <= final_below(made)
+                    part
+                    for part in decode_parts(data)
+                    if made is None or part.intro <= final_below(made)
                 ]
                 self.discard({part.data_id for part in parts} - referred, is_recoded=has_list)
                 self._reference_checks.on_unreferenced(key, parts, referred, upload, chosen.ballot)
@@ -124,8 +139,8 @@ class SupersededData:
                 referred.update(part.data_id for part in decode_parts(data))
                 self._reads.submit(lambda index: index.body(rowid), on_old)
 
-        if made is not None and made.body is not None and made.body.count:
-            self._read_body(key, row, made.body.id, on_new)
+        if new_list is not None:
+            self._read_body(key, row, new_list, on_new)
         else:
             self._reads.submit(lambda index: index.body(rowid), on_old)
 
@@ -135,30 +150,21 @@ class SupersededData:
         If the object may have moved to a spill register, this is left to healing, which can read that register.
         """
         state = register.state
-        chosen = register.ballot
         referred = set(record_data(state))
         bucket = bucket_of(key)
         # This is not always the newest version, since others may have been added before this state was chosen.
-        made = next((v for v in state.versions if v.upload_id == upload), None)
+        made = _find_made_by(upload, state)
         if made is None and may_have_moved(upload, state):
             return
         start = part_row(bucket, upload, 0)
         stop = end_of(bucket + b"p" + upload)
 
         def on_read(rows: list[ScanRow] | None, _: str) -> None:
-            for found in rows or ():
-                try:
-                    part = decode_state(found.encoded)
-                except msgspec.DecodeError:
-                    continue
-                data = set(record_data(part)).union(*(applied.removed for applied in part.ring))
-                self.discard(data - referred)
-                parts = [part for version in part.versions for part in version.parts]
-                self._reference_checks.on_unreferenced(found.row, parts, referred, upload, chosen)
-                self._commits.batch.delete_head(found.row)
-                self._on_deleted(found.row)
-                self._commits.schedule()
-            if rows is not None and len(rows) == PARTS_AT_ONCE:
+            if rows is None:
+                return
+            for row_of_part in rows:
+                self._delete_part(row_of_part, referred, upload, register.ballot)
+            if len(rows) == PARTS_AT_ONCE:
                 read_parts(RowKey(rows[-1].row + b"\0"))
 
         def read_parts(cursor: RowKey) -> None:
@@ -171,15 +177,50 @@ class SupersededData:
                 referred.update(part.data_id for part in decode_parts(data))
                 read_parts(start)
 
-        if made is not None and made.body is not None and made.body.count:
-            self._read_body(key, row, made.body.id, on_list)
+        part_list = _part_list_of(made)
+        if part_list is not None:
+            self._read_body(key, row, part_list, on_list)
         else:
             read_parts(start)
+
+    def _delete_part(
+        self, stored: ScanRow, referred: set[DataId], upload: UploadId, chosen: Ballot
+    ) -> None:
+        """Deletes one part row of a closed upload, and discards its data unless that is in `referred`."""
+        try:
+            state = decode_state(stored.encoded)
+        except msgspec.DecodeError:
+            return
+        data = set(record_data(state)).union(*(applied.removed for applied in state.ring))
+        self.discard(data - referred)
+        parts = [part for version in state.versions for part in version.parts]
+        self._reference_checks.on_unreferenced(stored.row, parts, referred, upload, chosen)
+        self._commits.batch.delete_head(stored.row)
+        self._on_deleted(stored.row)
+        self._commits.schedule()
+
+
+def _find_made_by(upload: UploadId, state: KeyState) -> Version | None:
+    """Returns the version that the completion of an upload has created, if the state has it."""
+    return next((version for version in state.versions if version.upload_id == upload), None)
+
+
+def _part_list_of(version: Version | None) -> BodyId | None:
+    """Returns the id of the body row with a version's long part list, if it has one."""
+    if version is None or version.body is None or not version.body.count:
+        return None
+    return version.body.id
 
 
 def _find_recoded(state: KeyState) -> set[DataId]:
     """Returns the data that the last change of a state has replaced by a copy."""
-    if not state.ring or not (last := state.ring[-1]).removed:
+    if not state.ring or not state.ring[-1].removed:
         return set()
-    is_copy = (p.intro == last.ballot > v.version_ballot for v in state.versions for p in v.parts)
-    return set(last.removed) if any(is_copy) else set()
+    last = state.ring[-1]
+    # A copy is a part that the last change has added to a version that is older than that change.
+    has_copy = any(
+        part.intro == last.ballot and version.version_ballot < last.ballot
+        for version in state.versions
+        for part in version.parts
+    )
+    return set(last.removed) if has_copy else set()

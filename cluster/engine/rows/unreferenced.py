@@ -140,14 +140,14 @@ class UnreferencedShards:
     async def _examine(self, due: Mapping[DataId, _NewBody]) -> None:
         part_rows = {data_id: body.part_row for data_id, body in due.items() if body.part_row}
         find = partial(_find_among, list(due), part_rows)
-        found = await self._reads.run_scan(find)
+        unreferenced = await self._reads.run_scan(find)
         for data_id, body in due.items():
             if self._new.get(data_id) is not body:
                 continue  # a row has changed during the read
             del self._new[data_id]
-            if data_id in found:
+            if data_id in unreferenced:
                 upload = None if body.part_row is None else part_upload(body.part_row)
-                self._checks.add_unreferenced(data_id, found[data_id], upload)
+                self._checks.add_unreferenced(data_id, unreferenced[data_id], upload)
 
     def _begin_pass(self) -> None:
         """Plans a pass that begins with the last day, because that has nearly all that a crash leaves."""

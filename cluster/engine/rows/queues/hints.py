@@ -72,8 +72,9 @@ class HintedHandoff:
                 return
             is_current = self._last_put <= durable
             self.is_empty = found.is_empty and is_current
-            for key in found.rowless if is_current else ():
-                self.put(key, 0)
+            if is_current:
+                for key in found.rowless:
+                    self.put(key, 0)
             for row, flags in found.undecided:
                 on_undecided(row, flags)
             reply(found.page)
@@ -135,27 +136,29 @@ def _find_hints(request: ListHints, holdings: Holdings, index: IndexReads) -> _F
     system_drives = -1 if layout is None else (1 << len(voters_of(layout, SYSTEM).refs)) - 1
 
     def was_missed(row: RowKey) -> bool:
-        position = request.position
         if row < AFTER_SYSTEM and not hints[row] & system_drives:
             # The hint names only drives that have left the system set, so any drive may drop it.
             return True
         if request.drive and layout is not None:
-            found = holdings.position_of(DriveId(request.drive), row)
-            if found is None:
+            position = holdings.position_of(DriveId(request.drive), row)
+            if position is None:
                 return False
             # Any drive may drop a hint that names only positions that a narrower code has dropped.
-            left = hints[row] & (1 << (holdings.count_positions(row) or 0)) - 1
-            return not left or bool(left >> found & 1)
-        return bool(hints[row] >> position & 1)
+            all_positions = (1 << (holdings.count_positions(row) or 0)) - 1
+            missed_by = hints[row] & all_positions
+            return not missed_by or bool(missed_by >> position & 1)
+        return bool(hints[row] >> request.position & 1)
 
     heads = index.heads([row for row in flags if was_missed(row)])
-    found = [head for _, head in sorted(heads.items()) if head is not None]
+    missed = [head for _, head in sorted(heads.items()) if head is not None]
     return _FoundHints(
         page=RowPage(
-            [RowAt(head.row, head.ballot) for head in found if head.flags & CHOSEN],
+            [RowAt(head.row, head.ballot) for head in missed if head.flags & CHOSEN],
             max(hints) if len(hints) == request.limit else None,
         ),
-        undecided=[(RowAt(h.row, h.ballot), h.flags) for h in found if not h.flags & CHOSEN],
+        undecided=[
+            (RowAt(head.row, head.ballot), head.flags) for head in missed if not head.flags & CHOSEN
+        ],
         rowless=[row for row in hints if row not in flags and row not in index.losses],
         is_empty=not index.hints_after(RowKey(b""), None, 1),
     )

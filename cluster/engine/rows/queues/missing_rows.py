@@ -53,11 +53,11 @@ class KnownMissingRows:
             return list(
                 islice((MissingRow(row, None) for row, ballot in asked if ballot is None), limit)
             )
-        some = list(islice(asked, limit))
-        for row, ballot in some:
+        oldest = list(islice(asked, limit))
+        for row, ballot in oldest:
             del self._rows[row]
             self._rows[row] = ballot
-        return [MissingRow(row, ballot) for row, ballot in some]
+        return [MissingRow(row, ballot) for row, ballot in oldest]
 
     def keep_only(self, is_needed: Callable[[RowKey], bool]) -> None:
         """Removes the entries for whose row `is_needed` returns False."""

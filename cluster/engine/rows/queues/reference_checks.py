@@ -189,8 +189,8 @@ class ReferenceChecks:
         """Returns whether a pending check may still reveal that a referenced shard is missing. Raises DriveError."""
         limit = len(self._unnamed) + 1
         until_ms = self._clock.now_ms() + _UNDECIDED_MS
-        found = await self._reads.run_scan(lambda index: index.due_without_shard(until_ms, limit))
-        return len(found) == limit or not self._unnamed.issuperset(found)
+        pending = await self._reads.run_scan(lambda index: index.due_without_shard(until_ms, limit))
+        return len(pending) == limit or not self._unnamed.issuperset(pending)
 
     def _read(self, row: bytes) -> ReferenceCheck:
         check = _decoder.decode(row)
