@@ -261,9 +261,8 @@ class HoldingsReport(Wire, frozen=True, tag=42):
     is_recoded: bool = False  # none of its states refers to a body with an outdated code
     # The size of the outdated bodies that the drive's node has yet to recode for it, or -1 if it is still counting.
     outdated_bytes: WireInt = -1
-    stuck: WireInt = (
-        0  # the rows in which it has found such a body that is unreadable or does not fit
-    )
+    # The number of rows in which it has found such a body that is unreadable or does not fit.
+    stuck: WireInt = 0
 
 
 class HeldBallots(Wire, frozen=True, tag=14):
