@@ -82,7 +82,11 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
         observer = self.observers.get(bucket.name)
         if not bucket.subscriptions and observer is None:
             return None
-        matching = [one for one in bucket.subscriptions if one.may_match(key, cause.name)]
+        matching = [
+            subscription
+            for subscription in bucket.subscriptions
+            if subscription.may_match(key, cause.name)
+        ]
         if observer is not None:
             return Announcement(
                 bucket.name,

@@ -1,7 +1,10 @@
 """Lists the objects of a bucket, or all their versions, in byte order of the keys."""
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+
+import attrs
 
 from cluster.base.ids import RowKey
 from cluster.metadata.scan import Scanner, Span, is_page_due
@@ -43,12 +46,13 @@ async def list_objects(
     span = Span(
         start=low, stop=stop, bucket_epoch=bucket.epoch, delimiter=delimiter, prefix_len=len(first)
     )
-    found, cursor = await Scanner(context.registers, deadline).scan(span, limit)
+    scanned, cursor = await Scanner(context.registers, deadline).scan(span, limit)
     entries = tuple(
         Entry(
-            key=object_key(item.row), versions=decode_outline(item.encoded) if item.encoded else ()
+            key=object_key(record.row),
+            versions=decode_outline(record.encoded) if record.encoded else (),
         )
-        for item in found
+        for record in scanned
     )
     if cursor is None or cursor >= stop:
         return Listing(entries=entries, resume=None)
@@ -75,49 +79,68 @@ async def list_versions(
     stop = end_of(object_row(bucket.bucket_id, prefix))
     position = start if start.key >= prefix else VersionPosition(prefix)
     cursor: RowKey | None = object_row(bucket.bucket_id, position.key)
-    entries: list[VersionEntry] = []
+    page = _VersionPage(context, bucket, prefix, delimiter, position, limit)
+    entries = page.entries
     scanner = Scanner(context.registers, deadline)
-
-    def make_page(resume: VersionPosition | None) -> VersionListing:
-        keys = map(object_key, sorted(scanner.skipped))
-        skipped = tuple(key for key in keys if resume is None or key < entries[-1].key)
-        return VersionListing(entries=tuple(entries), resume=resume, skipped=skipped)
-
     rows = min(_ROWS_PER_ENTRY if delimiter else _PAGE_ROWS, limit + 1)
     while cursor is not None and cursor < stop:
         if is_page_due(len(entries), deadline):
-            return make_page(position_after(entries[-1]))
+            return page.finish(scanner.skipped, has_more=True)
         span = Span(start=cursor, stop=stop, bucket_epoch=bucket.epoch, skips_corrupt=skips_corrupt)
         listed = len(entries)
-        found, cursor = await scanner.scan(span, rows, only_live=False)
-        # The first key after the common prefix that was listed last, or None if no key can follow it.
-        after_prefix: bytes | None = b""
-        for item in found:
-            key = object_key(item.row)
-            state = item.state
-            if state is None or not state.versions or after_prefix is None or key < after_prefix:
-                continue
-            cut = key.find(delimiter, len(prefix)) if delimiter else -1
-            if cut >= 0:
-                name = key[: cut + len(delimiter)]
-                after_prefix = successor(name)
-                row: Iterator[VersionEntry] = iter((VersionEntry(key=name),))
-            else:
-                behind = position.behind if key == position.key else None
-                missing = limit + 1 - len(entries)
-                row = await _entries(context, bucket, key, state, behind, missing)
-            for entry in row:
-                if len(entries) == limit:
-                    return make_page(position_after(entries[-1]))
-                entries.append(entry)
-        if after_prefix is None:
+        scanned, cursor = await scanner.scan(span, rows, only_live=False)
+        for record in scanned:
+            await page.add_key(object_key(record.row), record.state)
+            if len(entries) > limit:
+                return page.finish(scanner.skipped, has_more=True)
+        if page.after_prefix is None:
             break
-        if after_prefix and cursor is not None:
-            cursor = max(cursor, object_row(bucket.bucket_id, after_prefix))
+        if page.after_prefix and cursor is not None:
+            cursor = max(cursor, object_row(bucket.bucket_id, page.after_prefix))
         # The rest of a large common prefix would be read in vain. Keys that have only uploads yield no entries.
         wanted = min(_ROWS_PER_ENTRY * (len(entries) - listed), limit + 1 - len(entries))
         rows = min(wanted or 4 * rows, _PAGE_ROWS)
-    return make_page(None)
+    return page.finish(scanner.skipped, has_more=False)
+
+
+@attrs.define
+class _VersionPage:
+    """A page of `list_versions` that is being filled. It takes one entry beyond its limit, to show that more follow."""
+
+    _context: StoreContext
+    _bucket: Bucket
+    _prefix: bytes
+    _delimiter: bytes
+    _start: VersionPosition
+    _limit: int
+    entries: list[VersionEntry] = attrs.field(factory=list)
+    # The first key after the common prefix that was listed last, or None if no key can follow it.
+    after_prefix: bytes | None = b""
+
+    async def add_key(self, key: bytes, state: KeyState | None) -> None:
+        """Adds the versions of a key, or its common prefix if that is new. Keys must come in ascending order."""
+        if state is None or not state.versions:
+            return
+        if self.after_prefix is None or key < self.after_prefix:
+            return
+        cut = key.find(self._delimiter, len(self._prefix)) if self._delimiter else -1
+        if cut >= 0:
+            common_prefix = key[: cut + len(self._delimiter)]
+            self.after_prefix = successor(common_prefix)
+            self.entries.append(VersionEntry(key=common_prefix))
+            return
+        behind = self._start.behind if key == self._start.key else None
+        missing = self._limit + 1 - len(self.entries)
+        versions = await _entries(self._context, self._bucket, key, state, behind, missing)
+        self.entries.extend(islice(versions, missing))
+
+    def finish(self, corrupt_rows: Iterable[RowKey], *, has_more: bool) -> VersionListing:
+        """Returns the page. It reports only those corrupt rows that the next page will not meet again."""
+        entries = tuple(self.entries[: self._limit])
+        resume = position_after(entries[-1]) if has_more else None
+        corrupt_keys = map(object_key, sorted(corrupt_rows))
+        skipped = tuple(key for key in corrupt_keys if resume is None or key < entries[-1].key)
+        return VersionListing(entries=entries, resume=resume, skipped=skipped)
 
 
 async def list_key_versions(
@@ -126,7 +149,8 @@ async def list_key_versions(
     """See ObjectStore.versions_of."""
     ref = context.key_ref(bucket, key)
     state = (await context.registers.read(ref)).state
-    return (await read_versions(context.registers, ref, state, behind, count))[1][:count]
+    _, versions = await read_versions(context.registers, ref, state, behind, count)
+    return versions[:count]
 
 
 async def _entries(
@@ -139,15 +163,16 @@ async def _entries(
 ) -> Iterator[VersionEntry]:
     """Returns at least `count` versions of a key that follow the position `behind`, or all if there are fewer."""
     if behind and is_unresolved(behind):
-        found = await resolve_version(context.registers, context.key_ref(bucket, key), behind)
-        behind = found[:ORDER_BYTES] if found and found != behind else None
+        resolved = await resolve_version(context.registers, context.key_ref(bucket, key), behind)
+        behind = resolved[:ORDER_BYTES] if resolved and resolved != behind else None
     current = state.versions[0].version_ballot
     versions = versions_after(state.versions, behind)
     if state.spilled is not None:
         ref = context.key_ref(bucket, key)
         current, versions = await read_versions(context.registers, ref, state, behind, count)
     return (
-        VersionEntry(key=key, version=v, is_latest=v.version_ballot == current) for v in versions
+        VersionEntry(key=key, version=version, is_latest=version.version_ballot == current)
+        for version in versions
     )
 
 

@@ -15,6 +15,7 @@ from typing import NamedTuple
 import attrs
 
 from cluster.base.ids import DriveId
+from cluster.layout.position_set import NO_POSITIONS, PositionSet
 
 # A drive may always take this much longer than the others. The second value applies if a body needs a weaker code to do
 # without it, so that one machine with slower disks does not cost all objects their redundancy.
@@ -66,8 +67,8 @@ class BusyTime(NamedTuple):
     factor: float
 
 
-def find_laggards(times: Sequence[BusyTime], *, fewest: int, needed: int) -> int:
-    """Returns a bitmap of the positions that were far busier than each of the others.
+def find_laggards(times: Sequence[BusyTime], *, fewest: int, needed: int) -> PositionSet:
+    """Returns the positions that were far busier than each of the others.
 
     A drive of another node is a laggard only if some other remote drive is not. Otherwise the limit is the network as
     a whole, or this node's own link.
@@ -81,13 +82,14 @@ def find_laggards(times: Sequence[BusyTime], *, fewest: int, needed: int) -> int
     for count in range(fewest, len(ordered)):
         others = ordered[:count]
         slower = ordered[count:]
-        if any(one.round_trip for one in slower) and not any(one.round_trip for one in others):
+        has_slow_remote = any(time.round_trip for time in slower)
+        if has_slow_remote and not any(time.round_trip for time in others):
             continue
         usual = others[-1].seconds
         slack = _SLACK_SECONDS if count >= needed else _COSTLY_SLACK_SECONDS
-        if all(one.seconds > one.factor * (usual + one.round_trip) + slack for one in slower):
-            return sum(1 << one.position for one in slower)
-    return 0
+        if all(time.seconds > time.factor * (usual + time.round_trip) + slack for time in slower):
+            return PositionSet.of(time.position for time in slower)
+    return NO_POSITIONS
 
 
 @attrs.define
@@ -111,27 +113,27 @@ class SlowDrives:
         if not self._breakers:
             return ()
         self._breakers = {
-            drive: one
-            for drive, one in self._breakers.items()
-            if now < max(one.closes_at, one.lagged_at) + _RELAPSE_SECONDS
+            drive: breaker
+            for drive, breaker in self._breakers.items()
+            if now < max(breaker.closes_at, breaker.lagged_at) + _RELAPSE_SECONDS
         }
-        return [drive for drive, one in self._breakers.items() if now < one.closes_at]
+        return [drive for drive, breaker in self._breakers.items() if now < breaker.closes_at]
 
     def note_lag(self, drive: DriveId, seconds: float, now: float) -> bool:
         """Records that a drive has been a laggard for the last `seconds`. Returns whether this opens its breaker."""
-        one = self._breakers.setdefault(drive, _Breaker())
-        if now < one.closes_at:
-            one.closes_at = max(one.closes_at, now + _IDLE_SECONDS)
+        breaker = self._breakers.setdefault(drive, _Breaker())
+        if now < breaker.closes_at:
+            breaker.closes_at = max(breaker.closes_at, now + _IDLE_SECONDS)
             return False
-        one.lag = max(0.0, one.lag - _LEAK * (now - seconds - one.lagged_at)) + seconds
-        one.lagged_at = now
-        if one.lag < self._lag_seconds:
+        breaker.lag = max(0.0, breaker.lag - _LEAK * (now - seconds - breaker.lagged_at)) + seconds
+        breaker.lagged_at = now
+        if breaker.lag < self._lag_seconds:
             return False
-        is_relapse = now < one.closes_at + _RELAPSE_SECONDS
-        hold = _BACKOFF * one.hold if is_relapse else _FIRST_HOLD_SECONDS
-        one.lag = 0.0
-        one.hold = min(hold, _LONGEST_HOLD_SECONDS)
-        _schedule_trial(one, now + one.hold)
+        is_relapse = now < breaker.closes_at + _RELAPSE_SECONDS
+        hold = _BACKOFF * breaker.hold if is_relapse else _FIRST_HOLD_SECONDS
+        breaker.lag = 0.0
+        breaker.hold = min(hold, _LONGEST_HOLD_SECONDS)
+        _schedule_trial(breaker, now + breaker.hold)
         return True
 
     def begin_trial(self, drive: DriveId, now: float) -> bool:
@@ -139,21 +141,21 @@ class SlowDrives:
 
         The next trial does not wait for this one, which may last as long as its client likes.
         """
-        one = self._breakers.get(drive)
-        if one is None or not one.trial_at <= now < one.closes_at:
+        breaker = self._breakers.get(drive)
+        if breaker is None or not breaker.trial_at <= now < breaker.closes_at:
             return False
-        _schedule_trial(one, now + _FIRST_HOLD_SECONDS)
+        _schedule_trial(breaker, now + _FIRST_HOLD_SECONDS)
         return True
 
     def end_trial(self, drive: DriveId, seconds: float, now: float, *, has_kept_up: bool) -> None:
         """Closes the breaker or schedules the next trial, after one that has kept the drive busy for `seconds`."""
-        one = self._breakers.get(drive)
-        if one is None or now >= one.closes_at:
+        breaker = self._breakers.get(drive)
+        if breaker is None or now >= breaker.closes_at:
             return
         if has_kept_up:
-            one.closes_at = now
+            breaker.closes_at = now
         else:
-            _schedule_trial(one, now + min(seconds / _TRIAL_SHARE, _LONGEST_HOLD_SECONDS))
+            _schedule_trial(breaker, now + min(seconds / _TRIAL_SHARE, _LONGEST_HOLD_SECONDS))
 
 
 def _schedule_trial(breaker: _Breaker, time: float) -> None:

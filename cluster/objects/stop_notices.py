@@ -84,14 +84,17 @@ class StopNotices:
     def leaving(self, now: float) -> set[NodeId]:
         """Returns the nodes that are about to stop or are in maintenance."""
         return {
-            node for one in self._notices.values() if now < one.expires_at for node in one.nodes
+            node
+            for notice in self._notices.values()
+            if now < notice.expires_at
+            for node in notice.nodes
         }
 
     def is_in_maintenance(self, node: NodeId, now: float) -> bool:
         """Returns whether an operator has put the node into maintenance."""
         return any(
-            one.in_maintenance and now < one.expires_at and node in one.nodes
-            for one in self._notices.values()
+            notice.in_maintenance and now < notice.expires_at and node in notice.nodes
+            for notice in self._notices.values()
         )
 
     def begin_upload(self) -> int:

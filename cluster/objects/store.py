@@ -243,10 +243,20 @@ class ObjectStore:
     async def _change_ledger(self, owner: str, change: Callable[[Ledger], Ledger]) -> None:
         """Changes the quotas in a ledger, then starts or stops enforcing them in the affected buckets."""
         ledger = await self.context.quotas.change(owner, change)
-        free = [b for b in await self.list_buckets() if b.owner == owner and not b.quota]
-        counted = [b for b in free if b.quota is None and ledger.counts_for(b.creator)]
+        free = [
+            bucket
+            for bucket in await self.list_buckets()
+            if bucket.owner == owner and not bucket.quota
+        ]
+        counted = [
+            bucket for bucket in free if bucket.quota is None and ledger.counts_for(bucket.creator)
+        ]
         await self._set_quotas(counted, Quota())
-        uncounted = [b for b in free if b.quota is not None and not ledger.counts_for(b.creator)]
+        uncounted = [
+            bucket
+            for bucket in free
+            if bucket.quota is not None and not ledger.counts_for(bucket.creator)
+        ]
         await self._set_quotas(uncounted, None)
 
     async def _set_quotas(self, buckets: Sequence[Bucket], quota: Quota | None) -> None:

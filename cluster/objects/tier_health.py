@@ -73,15 +73,15 @@ class TierHealth(msgspec.Struct, frozen=True, array_like=True):
         """The number of copies that are known to be lost."""
         return len(self.lost) + max(self.unlisted, self.scrub.unlisted)
 
-    def with_losses(self, found: Iterable[LostCopy]) -> "TierHealth":
+    def with_losses(self, losses: Iterable[LostCopy]) -> "TierHealth":
         """Returns it with as many further losses as fit into the list."""
-        known = {one.copy_id for one in self.lost}
-        new = [one for one in found if one.copy_id not in known]
+        known = {loss.copy_id for loss in self.lost}
+        new = [loss for loss in losses if loss.copy_id not in known]
         return replace(self, lost=(*self.lost, *new)[:MOST_LOST_COPIES])
 
     def without_losses(self, copy_ids: Collection[DataId]) -> "TierHealth":
         """Returns it without the losses of these copies."""
-        return replace(self, lost=tuple(one for one in self.lost if one.copy_id not in copy_ids))
+        return replace(self, lost=tuple(loss for loss in self.lost if loss.copy_id not in copy_ids))
 
 
 _decoder = msgspec.msgpack.Decoder(dict[str, TierHealth])

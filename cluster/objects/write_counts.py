@@ -44,7 +44,7 @@ class WriteCounts:
             self._layout = layout
             self._local = set(KeySpace) - {
                 KeySpace.of(partition)
-                for partition in (SYSTEM, *(one.id for one in layout.representatives))
+                for partition in (SYSTEM, *(example.id for example in layout.representatives))
                 if any(ref.node != self._node for ref in voters_of(layout, partition).refs)
             }
         if KeySpace.SYSTEM not in self._local or key_space_of(row) not in self._local:

@@ -74,7 +74,7 @@ class WriteMonitor:
     def _review(self, now: float) -> bool:
         """Counts one tick however late it comes, so that a stall of this process is not blamed on a drive."""
         self._writes = {write: None for write in self._writes if write.is_busy}
-        self.laggards = {one for write in self._writes for one in write.find_laggards(now)}
+        self.laggards = {drive for write in self._writes for drive in write.find_laggards(now)}
         for drive in sorted(self.laggards):
             if self.slow_drives.note_lag(drive, _TICK_SECONDS, now):
                 self._emit(DriveFarSlower(drive.hex()[:8]))

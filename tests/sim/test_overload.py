@@ -51,8 +51,8 @@ def test_no_request_fails_whatever_is_slow(seed):
 
 @long
 def test_a_put_that_waits_only_for_its_quorum_is_caught():
-    wait = "not self._active & ~self._durable"
-    with edited(Staging.close, wait, "self._durable.bit_count() >= self._needed"):
+    wait = "self._active <= self._durable"
+    with edited(Staging.close, wait, "len(self._durable) >= self._needed"):
         assert 5 in overload(Load(size=200_000, seconds=1)).shards
 
 

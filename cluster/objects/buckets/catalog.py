@@ -194,7 +194,8 @@ class Buckets:
 
     async def _cancel_change(self, known: _KnownBucket) -> None:
         """Tries to remove the mark of an unfinished change. If that change is still running, it begins again."""
-        known.since, name = trio.current_time(), known.bucket.name
+        known.since = trio.current_time()
+        name = known.bucket.name
         with contextlib.suppress(UnavailableError, NotFoundError, PreconditionError):
             record, version_ballot = await self._find(name)
             if version_ballot == known.version_ballot:

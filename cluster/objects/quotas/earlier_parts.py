@@ -48,6 +48,7 @@ async def _add_up_parts(objects: Objects, bucket: Bucket, info: UploadInfo) -> i
         parts, has_more = await objects.list_parts(
             bucket, info.key, info.upload.upload_id, after=after, limit=_PAGE
         )
-        size += sum(counted_bytes(info.key, one.part.size, one.part.attributes) for one in parts)
+        for listed in parts:
+            size += counted_bytes(info.key, listed.part.size, listed.part.attributes)
         after = parts[-1].part.number if parts else after
     return size

@@ -70,12 +70,12 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
 
     def with_buckets(self, buckets: Iterable[Bucket]) -> "Ledger":
         """Returns the ledger with entries for these buckets."""
-        added = {one.bucket_id: LedgerEntry(one.creator, reserved=(0,)) for one in buckets}
+        added = {bucket.bucket_id: LedgerEntry(bucket.creator, reserved=(0,)) for bucket in buckets}
         return msgspec.structs.replace(self, buckets=self.buckets | added)
 
     def without(self, buckets: Iterable[Bucket]) -> "Ledger":
         """Returns the ledger without these buckets."""
-        gone = {one.bucket_id for one in buckets}
+        gone = {bucket.bucket_id for bucket in buckets}
         others = {name: entry for name, entry in self.buckets.items() if name not in gone}
         return msgspec.structs.replace(self, buckets=others)
 

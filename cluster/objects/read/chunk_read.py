@@ -9,7 +9,6 @@ import math
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from itertools import combinations, islice
-from operator import itemgetter
 
 import msgspec
 import trio
@@ -42,14 +41,14 @@ from cluster.erasure.shard_format import (
     digest_root,
     stripe_digest,
 )
+from cluster.layout.position_set import PositionSet
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.register.records import Part
 
 MOST_COMBINATIONS = 500
-_FAR_SLOWER = (
-    8  # a shard that is on its way is replaced if another would arrive this many times sooner
-)
+# A shard that is on its way is replaced if another would arrive this many times sooner.
+_FAR_SLOWER = 8
 # For each stripe, the k blocks of its plaintext. A ChunkBuffer that needed no decoding is a single entry instead.
 Plain = list[list[memoryview]]
 
@@ -110,14 +109,14 @@ class Piece(msgspec.Struct, frozen=True):
             codec=part.codec,
         )
 
-    def is_right(self, found: bytes, digests: bytes | None) -> bool:
-        """Returns whether the computed stripe digests `found` are correct.
+    def is_right(self, computed: bytes, digests: bytes | None) -> bool:
+        """Returns whether the computed stripe digests `computed` are correct.
 
         `digests` are the digests of all stripes of the part. They may be None only if the piece is the whole part.
         """
         if digests is None:
-            return digest_root(found) == self.part.digest_root
-        return found == digests[DIGEST_BYTES * self.run.start : DIGEST_BYTES * self.run.stop]
+            return digest_root(computed) == self.part.digest_root
+        return computed == digests[DIGEST_BYTES * self.run.start : DIGEST_BYTES * self.run.stop]
 
 
 class ChunkRead:
@@ -144,7 +143,9 @@ class ChunkRead:
         self._times = context.read_times
         self._buffer = ChunkBuffer()
         order = self._order = piece.positions
-        nearest = order_by_distance(self._drives, [p for p in order if p < len(self._drives)])
+        nearest = order_by_distance(
+            self._drives, [position for position in order if position < len(self._drives)]
+        )
         self._left_digests = self._rank(nearest, lost)
         if piece.held_bytes > SMALL_WORK and not lost:
             if predict_rate(self._drives, part.k) < math.inf:
@@ -165,20 +166,26 @@ class ChunkRead:
         self._scopes: list[trio.CancelScope] = []
 
     def _rank(self, nearest: Sequence[int], lost: Collection[int]) -> list[int]:
-        staged = self._piece.part.staged
+        """Moves slow positions to the end, and behind them those that probably have no readable shard."""
+        part = self._piece.part
         drives = self._drives
         times = self._times
         # The files of a drive that is out of service are a last resort, since its disk may be failing.
-        lost = [*lost, *[p for p in nearest if drives[p].state not in ANSWERING]]
-        if times.are_alike and staged == (1 << len(drives)) - 1 and not lost:
+        lost = [
+            *lost,
+            *[position for position in nearest if drives[position].state not in ANSWERING],
+        ]
+        has_all_shards = part.staged == (1 << len(drives)) - 1
+        if times.are_alike and has_all_shards and not lost:
             return list(nearest)
         now = trio.current_time()
-        ranked = [
-            (p in lost or not staged >> p & 1, times.is_slow(drives[p].drive_id, now), p)
-            for p in nearest
-        ]
-        ranked.sort(key=itemgetter(0, 1))
-        return [p for _, _, p in ranked]
+        staged = PositionSet(part.staged)
+
+        def rank(position: int) -> tuple[bool, bool]:
+            is_doubtful = position in lost or position not in staged
+            return is_doubtful, times.is_slow(drives[position].drive_id, now)
+
+        return sorted(nearest, key=rank)
 
     async def read_sequentially(self) -> None:
         """Reads the first k shards sequentially, before `run` is called. This is slower, but spawns no tasks."""
@@ -281,6 +288,7 @@ class ChunkRead:
                     progress_at = now
                     stalled_at = now + stall
                 elif 0 < wanted - len(self._got) <= self._count_on_their_way(begun, now):
+                    # The missing shards only wait for a full link, which a further read would fill even more.
                     progress_at = now
                     again = now + min(now - begun, stall / 4)
                     hedge_at = max(hedge_at, again)
@@ -289,6 +297,7 @@ class ChunkRead:
                     hedge_at = math.inf
                     self._hedge()
                 else:
+                    # The reads have stalled, so another is started regardless of the budget for hedging.
                     stalled_at = now + stall
                     enough = len(self._got) >= needed and not self._lacks_digests
                     is_over = enough or now > progress_at + settings.stage_seconds
@@ -308,9 +317,14 @@ class ChunkRead:
         """Counts the open reads whose delay is explained by a full link, and which no other drive would far outrun."""
         waited = now - begun
         stall = self._context.settings.stall_seconds
-        links = [link for p in self._open if (link := self._drives[p].inflow) is not None]
+        inflows = [self._drives[position].inflow for position in self._open]
+        links = [link for link in inflows if link is not None]
         self._patience = max([self._patience, *(link.patience for link in links)])
-        spare = [self._drives[p].inflow for p in self._left if self._drives[p].state in ANSWERING]
+        spare = [
+            self._drives[position].inflow
+            for position in self._left
+            if self._drives[position].state in ANSWERING
+        ]
         if spare and waited > self._patience:
             return 0
         longest = math.inf
@@ -323,7 +337,9 @@ class ChunkRead:
         )
 
     def _describe_failure(self, needed: int) -> str:
-        causes = "; ".join(f"position {p}: {why}" for p, why in sorted(self._failures.items()))
+        causes = "; ".join(
+            f"position {position}: {why}" for position, why in sorted(self._failures.items())
+        )
         what = f"{len(self._got)} of {needed} needed shards"
         if len(self._got) >= needed:
             what = "no copy of its checksums"
@@ -363,7 +379,14 @@ class ChunkRead:
     def _prefer_other_node(self, choices: list[int], asked: set[int]) -> int:
         positions = self._positions
         nodes = {positions[position].node for position in asked}
-        return next((i for i, p in enumerate(choices) if positions[p].node not in nodes), 0)
+        return next(
+            (
+                index
+                for index, position in enumerate(choices)
+                if positions[position].node not in nodes
+            ),
+            0,
+        )
 
     def _start_blocks(self, choice: int = 0) -> None:
         position = self._left.pop(choice)
@@ -387,9 +410,9 @@ class ChunkRead:
     def _start_digests(self, choice: int = 0) -> None:
         position = self._left_digests.pop(choice)
         shard = self._drives[position].find_local(self._headers[position])
-        found = None if shard is None else shard.read_cached_digests(self._piece.shape.stripes)
-        if found is not None and digest_root(found) == self._piece.part.digest_root:
-            self._digests = found
+        digests = None if shard is None else shard.read_cached_digests(self._piece.shape.stripes)
+        if digests is not None and digest_root(digests) == self._piece.part.digest_root:
+            self._digests = digests
         else:
             self._open_digests.add(position)
             self._spawn(self._read_digests, position)
@@ -436,19 +459,22 @@ class ChunkRead:
         header = self._headers[position]
         part = self._piece.part
         try:
-            found = await self._drives[position].read_digests(header, self._piece.shape.stripes)
+            digests = await self._drives[position].read_digests(header, self._piece.shape.stripes)
         except DriveError as error:
-            found, self._failures[position] = None, str(error)
-        if found is not None and digest_root(found) == part.digest_root:
-            self._digests = found
-        elif found is not None:
+            digests = None
+            self._failures[position] = str(error)
+        if digests is not None and digest_root(digests) == part.digest_root:
+            self._digests = digests
+        elif digests is not None:
             self._drives[position].report_bad_shard(header, "digests differ")
         self._open_digests.discard(position)
         self._changed.set()
 
     def _assemble(self, chosen: list[int]) -> Plain | None:
         shards = {position: self._got[position] for position in chosen}
-        plaintext = self._buffer.find_plaintext({self._order.index(p): shards[p] for p in chosen})
+        plaintext = self._buffer.find_plaintext(
+            {self._order.index(position): shards[position] for position in chosen}
+        )
         if plaintext is None:
             stripes, digests = assemble(self._piece, shards)
         else:
@@ -465,10 +491,12 @@ class ChunkRead:
         others = [position for position in self._got if position not in chosen]
         wrong: set[int] = set()
         for index, length in enumerate(self._lengths):
-            blocks = {p: self._got[p][index] for p in chosen}
+            blocks = {position: self._got[position][index] for position in chosen}
             rebuilt = codec.rebuild(blocks, length, others)
             wrong |= {
-                p for p, data in zip(others, rebuilt, strict=True) if data != self._got[p][index]
+                position
+                for position, data in zip(others, rebuilt, strict=True)
+                if data != self._got[position][index]
             }
         return sorted(wrong)
 
@@ -478,23 +506,27 @@ def assemble(piece: Piece, shards: Mapping[int, Sequence[memoryview]]) -> tuple[
     part = piece.part
     codec = codec_for(part.k, part.m, part.codec)
     stripes: Plain = []
-    found: list[bytes] = []
+    digests: list[bytes] = []
     for stripe, blocks in zip(piece.run, zip(*shards.values(), strict=True), strict=True):
         start, stop = piece.shape.stripe_range(stripe)
         data = codec.decode(dict(zip(shards, blocks, strict=True)), len(blocks[0]))
         stripes.append(_cut(data, stop - start))
-        found.append(_digest(stripes[-1]))
-    return stripes, b"".join(found)
+        digests.append(_digest(stripes[-1]))
+    return stripes, b"".join(digests)
 
 
 def decode_small(piece: Piece, shards: Mapping[int, bytes]) -> Plain | None:
     """Returns the verified plaintext of a part of one stripe, or None if these shards are too few or wrong."""
     part = piece.part
     length = piece.shape.block_bytes(0)
-    usable = [p for p in range(part.k + part.m) if len(shards.get(p, b"")) == length]
+    usable = [
+        position for position in range(part.k + part.m) if len(shards.get(position, b"")) == length
+    ]
     if len(usable) < part.k or piece.shape.stripes != 1:
         return None
-    plain, digests = assemble(piece, {p: [memoryview(shards[p])] for p in usable[: part.k]})
+    plain, digests = assemble(
+        piece, {position: [memoryview(shards[position])] for position in usable[: part.k]}
+    )
     return plain if piece.is_right(digests, None) else None
 
 
@@ -502,8 +534,8 @@ def _digest_plaintext(piece: Piece, padded: memoryview) -> tuple[Plain, bytes]:
     """Like `assemble`, for stripes that are already in order in one buffer."""
     step = piece.shape.stripe_bytes
     plain = padded[: piece.stop - piece.run.start * step]
-    found = [stripe_digest(plain[at : at + step]) for at in range(0, len(plain), step)]
-    return [[plain]], b"".join(found)
+    digests = [stripe_digest(plain[start : start + step]) for start in range(0, len(plain), step)]
+    return [[plain]], b"".join(digests)
 
 
 def _cut(blocks: Sequence[memoryview], size: int) -> list[memoryview]:

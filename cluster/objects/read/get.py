@@ -70,26 +70,28 @@ async def find_object(
     if version_id:
         version_id = await resolve_version(context.registers, ref, version_id)
     # Shards that come with the record count against the memory budget only once they are opened.
-    shards = (
+    with_shards = (
         for_reading and version_id is None and not context.buffers.is_short(current_requester())
     )
     for _ in range(_MAX_READS):
-        reading = await context.records.read_object(ref, shards=shards)
+        reading = await context.records.read_object(ref, shards=with_shards)
         ref = ref.validated()
         holder, state = await find_register(context.registers, ref, reading.state, version_id)
         version = choose_version(state, version_id)
-        found = StoredObject(
-            context, holder, version, reading.bodies, reading.shards if shards else None
+        stored = StoredObject(
+            context, holder, version, reading.bodies, reading.shards if with_shards else None
         )
-        if found.version.is_cold:
-            return found.as_cold()
+        if stored.version.is_cold:
+            return stored.as_cold()
         if version.external is not None:
-            return ExternalObject(context.imports.data, bucket.name, key, version, found.find_moved)
+            return ExternalObject(
+                context.imports.data, bucket.name, key, version, stored.find_moved
+            )
         try:
-            await found.fetch_inline()
+            await stored.fetch_inline()
         except SupersededError:
             continue
-        return found
+        return stored
     raise UnavailableError("the object changes faster than it can be read")
 
 
@@ -98,13 +100,13 @@ def choose_version(state: KeyState, version_id: bytes | None) -> Version:
 
     Raises NotFoundError("key"), NotFoundError("version") or DeleteMarkerError.
     """
-    found = state.head if version_id is None else find_version(state, version_id or None)
-    if found is None:
+    version = state.head if version_id is None else find_version(state, version_id or None)
+    if version is None:
         raise NotFoundError("key" if version_id is None else "version")
-    if found.delete_marker:
+    if version.delete_marker:
         asked = version_id is not None
-        raise DeleteMarkerError(found.version_id, found.mtime_ms, asked=asked)
-    return found
+        raise DeleteMarkerError(version.version_id, version.mtime_ms, asked=asked)
+    return version
 
 
 class StoredObject:

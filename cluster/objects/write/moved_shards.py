@@ -1,4 +1,8 @@
-"""Keeps I4 for a body whose positions get other drives between the start of its upload and its commit."""
+"""Handles a body whose positions get other drives between the start of its upload and its commit.
+
+A record may refer to a body only if enough of its shards are durable on the drives that hold their positions (I4). A
+shard on a former drive therefore does not count, and is copied to the new drive if the body needs it.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -13,6 +17,7 @@ from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.document import Layout
 from cluster.layout.partitions import Code, Partition, Position
+from cluster.layout.position_set import PositionSet
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.write.target_choice import Target
@@ -35,21 +40,25 @@ async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, targ
     drives = target.drives
     before = target.partition
     while (partition := _partition_in(context.layout(), owner)) is not before:
-        now = context.drives_for(owner)
+        new_drives = context.drives_for(owner)
         pairs = _pair_positions(part, before, partition)
-        moved = [p for p, (old, new) in pairs if not _has_stayed(old, new)]
-        staged = part.staged & ~sum(1 << position for position in moved)
-        for position in moved:
-            if staged.bit_count() < target.needed and part.staged >> position & 1:
-                with suppress(DriveError, trio.TooSlowError):
-                    await _copy_shard(
-                        context, owner, part, position, drives[position], now[position]
-                    )
-                    staged |= 1 << position
-        part = replace(part, staged=staged)
-        drives = now
+        moved = PositionSet.of(
+            position for position, (old, new) in pairs if not _has_stayed(old, new)
+        )
+        staged = PositionSet(part.staged)
+        in_place = staged - moved
+        for position in staged & moved:
+            if len(in_place) >= target.needed:
+                break
+            with suppress(DriveError, trio.TooSlowError):
+                await _copy_shard(
+                    context, owner, part, position, drives[position], new_drives[position]
+                )
+                in_place |= PositionSet.of([position])
+        part = replace(part, staged=in_place.bitmap)
+        drives = new_drives
         before = partition
-        if moved and staged.bit_count() < target.needed:
+        if moved and len(in_place) < target.needed:
             raise UnavailableError(_REPLACED)
         if not moved:
             break
@@ -103,17 +112,20 @@ def without_replaced(part: Part, owner: RowKey, begun: Layout, layout: Layout) -
     """
     if part.shared is not None:
         return part
-    before, now = (_partition_in(one, owner) for one in (begun, layout))
-    if not layout.admits(now, Code(part.k, part.m)):
+    before = _partition_in(begun, owner)
+    now = _partition_in(layout, owner)
+    code = Code(part.k, part.m)
+    if not layout.admits(now, code):
         raise UnavailableError(_RECODED)
-    pairs = _pair_positions(part, before, now)
-    same = sum(
-        1 << p for p, (old, new) in pairs if _has_stayed(old, new) or _is_handing_over(old, new)
+    kept = PositionSet.of(
+        position
+        for position, (old, new) in _pair_positions(part, before, now)
+        if _has_stayed(old, new) or _is_handing_over(old, new)
     )
-    staged = part.staged & same
-    if staged.bit_count() < layout.count_needed(before, Code(part.k, part.m)):
+    in_place = PositionSet(part.staged) & kept
+    if len(in_place) < layout.count_needed(before, code):
         raise UnavailableError(_REPLACED)
-    return replace(part, staged=staged)
+    return replace(part, staged=in_place.bitmap)
 
 
 def _pair_positions(
@@ -140,5 +152,7 @@ def require_in_place(
 ) -> None:
     """Raises UnavailableError if a drive that holds a shard of the new parts was replaced since the layout `begun`."""
     layout = context.layout()
-    if layout is not begun and any(without_replaced(p, owner, begun, layout) != p for p in parts):
+    if layout is begun:
+        return
+    if any(without_replaced(part, owner, begun, layout) != part for part in parts):
         raise UnavailableError(_REPLACED)

@@ -22,6 +22,7 @@ from cluster.base.errors import (
 )
 from cluster.base.ids import RowKey
 from cluster.drives.drive import Drive, DriveError
+from cluster.layout.position_set import PositionSet
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.register.eras import ANY_EPOCH
@@ -104,7 +105,7 @@ def _send_checks(context: StoreContext, ref: RegisterRef, part: Part, row: RowKe
     """Sends a check to the drives of a body. If `row` is that of a part, the body stays while its upload is open."""
     holder = ref if part.shared is None else part.shared
     drives = context.drives_for(holder.row)
-    everywhere = (1 << len(drives)) - 1
+    everywhere = PositionSet.first(len(drives)).bitmap
     check = make_check(row, part, BALLOT_ZERO, None, positions=everywhere, seen=True)
     for drive in drives:
         context.nursery.start_soon(_send_check, drive, check, context.settings.stage_seconds)

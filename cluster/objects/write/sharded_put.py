@@ -27,6 +27,7 @@ from cluster.erasure.rotation import rotate_codec
 from cluster.erasure.shard_format import ShardHeader, digest_root, stripe_digest
 from cluster.layout.document import Layout
 from cluster.layout.partitions import Code
+from cluster.layout.position_set import PositionSet
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.admission import Ticket
 from cluster.objects.buffers import Lease
@@ -99,12 +100,16 @@ async def store_shards(
 def note_commit(context: StoreContext, ref: RegisterRef, part: Part) -> None:
     """Makes the status count the shards that a part lacks, until their drives have learned of its record (I37)."""
     if part.shared is None and part.staged.bit_count() < part.k + part.m:
-        drives = enumerate(context.drives_for(ref.row)[: part.k + part.m])
-        lacking = [drive.drive_id for position, drive in drives if not part.staged >> position & 1]
+        staged = PositionSet(part.staged)
+        drives = context.drives_for(ref.row)[: part.k + part.m]
+        lacking = [
+            drive.drive_id for position, drive in enumerate(drives) if position not in staged
+        ]
         context.write_monitor.note_left_out(lacking)
 
 
 def _can_commit(context: StoreContext, ref: RegisterRef, part: Part) -> bool:
+    """Returns whether the current layout allows the code of a part, and enough of its shards are durable."""
     layout = context.layout()
     code = Code(part.k, part.m)
     partition = layout.partition(context.partition_for(ref.row))
@@ -131,6 +136,7 @@ async def _store_again(upload: _Upload, part: Part) -> Part:
 
 
 async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySummary]:
+    """Stores a body once. Its first stripes stay in memory, and are tried on one target after another."""
     context = upload.context
     ref = upload.ref
     request = upload.request
@@ -263,7 +269,7 @@ class _Body:
         try:
             with self._context.waits:
                 staged = await self.staging.close(digests)
-            part = replace(part, staged=staged)
+            part = replace(part, staged=staged.bitmap)
             return await follow_moves(self._context, self._ref, part, self._target), summary
         except BaseException:
             # The drives that did store their shards would keep them for a day. Another attempt has a new data id.
@@ -337,8 +343,8 @@ class _Body:
             length = block_bytes(len(stripe), k)
             plain = stripe if len(stripe) == length * k else bytes(stripe).ljust(length * k, b"\0")
             view = memoryview(plain)
-            for at, position in enumerate(codec.data_positions):
-                blocks[position].append(view[at * length : (at + 1) * length])
+            for index, position in enumerate(codec.data_positions):
+                blocks[position].append(view[index * length : (index + 1) * length])
             for position, parity in zip(codec.parity_positions, codec.parity(plain), strict=True):
                 if len(parity_buffer) < length:  # a code for fewer drives has more parity
                     blocks[position].append(parity)

@@ -2,10 +2,14 @@
 
 A drive is dropped only if it fails, makes no progress, or is far slower than the others. The write fails if too few
 shards remain (I4), or if more drives turn out to be full than the body's code allows for (see `data_shards`).
+
+Each shard has a queue, and a task that writes it to its drive. The caller fills the queues, while the WriteMonitor of
+the process calls `find_laggards` and `review` on a timer. A drive that is known to be slow is "spared", which means
+left out, unless it is "on trial": then it gets its shard, so that it can show that it has recovered.
 """
 
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Container, Sequence
 
 import trio
 from msgspec.structs import replace
@@ -14,6 +18,7 @@ from cluster.base.errors import OverloadedError, QuorumError, StorageFullError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, Blob, DriveBusyError, DriveError, DriveFullError
 from cluster.erasure.shard_format import ShardHeader
+from cluster.layout.position_set import PositionSet
 from cluster.layout.quorum import Quorum, durable_shards
 from cluster.objects.admission import Ticket
 from cluster.objects.buffers import Lease
@@ -59,14 +64,19 @@ class Staging:
         self._can_restart = True  # the caller still has all of the data
         self._size_hint = 0  # of a shard
         self._shards: list[ShardQueue] = []  # those that have not been dropped
-        self._active = self._written = self._durable = self._on_trial = 0  # bitmaps of positions
-        self._spared = 0  # positions that were dropped only for being slow
-        self._full = target.full  # positions that are out of space
+        # These sets of positions are built-in ones, because they are consulted for every chunk of every shard.
+        self._active: set[int] = set()  # opened, and not dropped
+        self._written: set[int] = set()  # have written their first blocks
+        self._durable: set[int] = set()
+        self._on_trial: set[int] = set()
+        self._spared: set[int] = set()  # dropped only for being slow
+        self._full = set(target.full)  # out of space
         self._refusal = ""  # of a node that is overloaded
         # The busy times of the drives when the last two windows began. They are compared from the older one on.
         self._readings = deque[dict[int, float]](maxlen=2)
         self._window_left = 0  # bytes
-        self._stalled_seconds, self._steps = 0.0, 1.0  # of _STEP_BYTES in the largest chunk
+        self._stalled_seconds = 0.0  # since a shard last made progress or was dropped
+        self._steps = 1.0  # the size of the largest chunk, as a multiple of _STEP_BYTES
         self._changed = Waiter()
         self._is_over: Callable[[], bool] | None = None  # what the caller waits for
 
@@ -74,10 +84,9 @@ class Staging:
         """Opens a shard of about `size_hint` bytes on every usable drive."""
         self._size_hint = size_hint
         target = self._target
-        monitor = self._monitor
+        avoid = set(target.avoid)
         for position, drive in enumerate(target.drives):
-            bit = 1 << position
-            if drive.state not in ANSWERING or target.avoid & bit:
+            if drive.state not in ANSWERING or position in avoid:
                 continue
             try:
                 stage = drive.open_stage(replace(self._header, position=position), size_hint)
@@ -86,26 +95,30 @@ class Staging:
             except DriveError:
                 pass
             else:
-                clock = monitor.clocks[drive.drive_id]
+                clock = self._monitor.clocks[drive.drive_id]
                 self._shards.append(ShardQueue(position, drive, stage, clock))
-                self._active |= bit
+                self._active.add(position)
         if target.slow:
             self._leave_out_or_try(target.slow)
         self._require_enough()
 
     async def write(self, blocks: Sequence[Sequence[Blob]], lease: Lease) -> None:
         """Queues the next blocks of every position. It waits while any queue is full, which slows the client down."""
-        if self._readings:
-            most = self._context.settings.queue_chunks
-            await self._wait(lambda: all(len(one.chunks) < most for one in self._shards))
+        has_begun = bool(self._readings)
+        if has_begun:
+            limit = self._context.settings.queue_chunks
+            await self._wait(lambda: all(len(shard.chunks) < limit for shard in self._shards))
         else:
             self._require_enough()
-            for shard in self._shards:  # started any earlier, they would only wait for their blocks
+            # If the tasks were started any earlier, they would only wait for their blocks.
+            for shard in self._shards:
                 self._context.nursery.start_soon(self._write_shard, shard)
         if self._window_left <= 0:
             now = trio.current_time()
             self._window_left = _WINDOW_BYTES
-            self._readings.append({one.position: one.drive_clock.read(now) for one in self._shards})
+            self._readings.append(
+                {shard.position: shard.drive_clock.read(now) for shard in self._shards}
+            )
         size = len(blocks[0]) * self._header.block
         self._window_left -= size
         self._steps = max(self._steps, size / _STEP_BYTES)
@@ -121,24 +134,26 @@ class Staging:
 
         If the caller `can_recode` the body from its shards, the write goes on later with as few as k of them.
         """
-        await self._wait(lambda: not self._active & ~self._written)
+        await self._wait(lambda: self._active <= self._written)
         self._can_restart = False
         if can_recode:
             self._needed = min(self._needed, max(self._header.k, self._majority))
 
-    async def close(self, digests: bytes) -> int:
-        """Waits until each shard is durable or dropped, and returns a bitmap of the positions that are durable."""
+    async def close(self, digests: bytes) -> PositionSet:
+        """Waits until each shard is durable or dropped, and returns the positions that are durable."""
         for shard in self._shards:
             shard.complete(digests)
         self._monitor.watch(self)
-        await self._wait(lambda: not self._active & ~self._durable)
-        return self._durable
+        await self._wait(lambda: self._active <= self._durable)
+        return PositionSet.of(self._durable)
 
     @property
     def failed(self) -> Target:
         """The target, updated with the positions that the next attempt must avoid."""
-        lost = ~(self._active | self._spared) & (1 << self._target.code.n) - 1
-        return replace(self._target, avoid=lost | self._full, full=self._full, slow=self._spared)
+        full = PositionSet.of(self._full)
+        spared = PositionSet.of(self._spared)
+        broken = PositionSet.first(self._target.code.n) - PositionSet.of(self._active) - spared
+        return replace(self._target, avoid=broken | full, full=full, slow=spared)
 
     def __enter__(self) -> None:
         """Begins a block in which any error aborts all shards."""
@@ -156,7 +171,7 @@ class Staging:
     @property
     def is_busy(self) -> bool:
         """See WatchedWrite."""
-        return any(one.is_busy for one in self._shards)
+        return any(shard.is_busy for shard in self._shards)
 
     def find_laggards(self, now: float) -> list[DriveId]:
         """See WatchedWrite. A drive that serves P processes in turn seems up to P times slower to each of them."""
@@ -171,25 +186,21 @@ class Staging:
             allowed = 2 * _FACTOR if is_silent else factor
             return BusyTime(seconds, shard.position, shard.drive.cost, allowed)
 
-        laggards = self._compare([measure(one) for one in self._shards])
-        for shard in self._shards if laggards else ():
-            shard.measure_exactly()  # the others may only seem fast
-        return [one.drive.drive_id for one in self._select(laggards) if one.is_busy]
+        laggards = self._compare([measure(shard) for shard in self._shards])
+        if not laggards:
+            return []
+        # The other drives may only seem fast, because their blocks wait in the buffers of a connection.
+        for shard in self._shards:
+            shard.measure_exactly()
+        return [shard.drive.drive_id for shard in self._select(laggards) if shard.is_busy]
 
     def review(self, slow: Collection[DriveId], seconds: float, now: float) -> None:
-        """See WatchedWrite."""
+        """See WatchedWrite. If no shard has made progress for too long, all drives that have work are dropped."""
         self._stalled_seconds += seconds
         if self._stalled_seconds >= self._context.settings.stage_seconds * self._steps:
-            self._drop(sum(1 << one.position for one in self._shards if one.is_busy))
+            self._drop({shard.position for shard in self._shards if shard.is_busy})
         elif slow:
-            waited_for = (one for one in self._shards if not one.is_durable)
-            late = sum(1 << one.position for one in waited_for if one.drive.drive_id in slow)
-            if self._on_trial:
-                times = [
-                    BusyTime(one.own_clock.read(now), one.position, one.drive.cost, _FACTOR)
-                    for one in self._shards
-                ]
-                late &= ~self._on_trial | self._compare(times)
+            late = self._find_late(slow, now)
             if late and self._can_spare(late):
                 self._spare(late)
 
@@ -199,31 +210,50 @@ class Staging:
     def _majority(self) -> int:
         return Quorum(self._target.code.n).accept
 
-    def _compare(self, times: Sequence[BusyTime]) -> int:
+    def _find_late(self, slow: Collection[DriveId], now: float) -> PositionSet:
+        """Returns the unfinished positions of the `slow` drives, except those that are keeping up in their trial."""
+        late = PositionSet.of(
+            shard.position
+            for shard in self._shards
+            if not shard.is_durable and shard.drive.drive_id in slow
+        )
+        if not self._on_trial:
+            return late
+        times = [
+            BusyTime(shard.own_clock.read(now), shard.position, shard.drive.cost, _FACTOR)
+            for shard in self._shards
+        ]
+        keeping_up = PositionSet.of(self._on_trial) - self._compare(times)
+        return late - keeping_up
+
+    def _compare(self, times: Sequence[BusyTime]) -> PositionSet:
         code = self._target.code
         return find_laggards(times, fewest=self._majority, needed=durable_shards(code.k, code.n))
 
-    def _can_spare(self, positions: int) -> bool:
-        left = self._active & ~positions
-        can_go_on = self._can_restart or left.bit_count() >= self._needed
-        return can_go_on and self._choice.can_spare(positions, self._active, self._full)
+    def _can_spare(self, positions: PositionSet) -> bool:
+        """Returns whether the body can do without these positions, either in this attempt or in another."""
+        active = PositionSet.of(self._active)
+        can_go_on = self._can_restart or len(active - positions) >= self._needed
+        return can_go_on and self._choice.can_spare(positions, active, PositionSet.of(self._full))
 
-    def _spare(self, positions: int) -> None:
-        self._spared |= positions & self._active
+    def _spare(self, positions: PositionSet) -> None:
+        self._spared |= self._active.intersection(positions)
         self._drop(positions)
 
-    def _leave_out_or_try(self, slow: int) -> None:
+    def _leave_out_or_try(self, slow: PositionSet) -> None:
+        """Spares the slow positions if the body can do without them, except those whose trial is due."""
         if self._can_spare(slow):
             for shard in self._select(slow):
                 if self._monitor.slow_drives.begin_trial(shard.drive.drive_id, trio.current_time()):
-                    self._on_trial |= 1 << shard.position
-            self._spare(slow & ~self._on_trial)
-        for shard in self._shards if self._on_trial else ():
-            shard.measure_exactly()
+                    self._on_trial.add(shard.position)
+            self._spare(slow - PositionSet.of(self._on_trial))
+        if self._on_trial:
+            for shard in self._shards:
+                shard.measure_exactly()
 
     def _end_trial(self, shard: ShardQueue, *, has_kept_up: bool) -> None:
-        if self._on_trial >> shard.position & 1:
-            self._on_trial &= ~(1 << shard.position)
+        if shard.position in self._on_trial:
+            self._on_trial.remove(shard.position)
             drive = shard.drive.drive_id
             now = trio.current_time()
             seconds = shard.own_clock.read(now)
@@ -232,56 +262,57 @@ class Staging:
     # -- the state of the shards
 
     async def _write_shard(self, shard: ShardQueue) -> None:
-        bit = 1 << shard.position
-        header = self._header
+        """Writes the queue of one shard until it is durable. If the task ends in any other way, it drops the shard."""
+        position = shard.position
         try:
             with shard.scope:
-                while not self._durable & bit:
+                while position not in self._durable:
                     busy_before = shard.own_clock.read(trio.current_time())
                     size = await shard.write_next()
                     self._stalled_seconds = 0.0
-                    self._written |= bit
+                    self._written.add(position)
                     if shard.is_durable:
-                        self._durable |= bit
+                        self._durable.add(position)
                     if self._on_trial and (shard.is_durable or shard.written >= _TRIAL_CHUNKS):
                         self._end_trial(shard, has_kept_up=True)
-                    if size and not self._active & ~self._written and self._is_hindmost(shard):
+                    # Admission follows the rate at which bodies are stored, which is that of their slowest shard.
+                    if size and self._active <= self._written and self._is_hindmost(shard):
                         seconds = shard.own_clock.read(trio.current_time()) - busy_before
-                        self._ticket.note_stored(size * header.k, seconds)
+                        self._ticket.note_stored(size * self._header.k, seconds)
                     self._note_change()
         except DriveFullError:
-            self._note_full(shard.position)
+            self._note_full(position)
         except DriveBusyError as error:
             self._refusal = str(error)
         except DriveError:
             pass
         finally:
             if not shard.is_durable:
-                self._drop(bit)
+                self._drop({position})
 
     def _is_hindmost(self, shard: ShardQueue) -> bool:
-        return all(one.written >= shard.written for one in self._shards)
+        return all(other.written >= shard.written for other in self._shards)
 
-    def _select(self, positions: int) -> list[ShardQueue]:
-        return [one for one in self._shards if positions >> one.position & 1]
+    def _select(self, positions: Container[int]) -> list[ShardQueue]:
+        return [shard for shard in self._shards if shard.position in positions]
 
-    def _drop(self, positions: int) -> None:
+    def _drop(self, positions: Container[int]) -> None:
         for shard in self._select(positions):
             self._shards.remove(shard)
-            self._active &= ~(1 << shard.position)
+            self._active.remove(shard.position)
             self._stalled_seconds = 0.0
             shard.drop()
             self._end_trial(shard, has_kept_up=False)
         self._note_change()
 
     def _note_full(self, position: int) -> None:
-        self._full |= 1 << position
+        self._full.add(position)
         self._context.full_drives.note_refusal(self._target.drives[position], self._size_hint)
 
     @property
     def _is_too_full(self) -> bool:
         """Whether so many drives are full that the body would get fewer parity shards than the store's code has."""
-        return self._header.k + self._full.bit_count() > self._target.code.k
+        return self._header.k + len(self._full) > self._target.code.k
 
     @property
     def _can_succeed(self) -> bool:
@@ -298,6 +329,7 @@ class Staging:
         self._require_enough()
 
     def _note_change(self) -> None:
+        """Wakes the caller if its wait is over, or if the write has failed."""
         if self._is_over is not None and (self._is_over() or not self._can_succeed):
             self._changed.wake()
 
@@ -306,7 +338,7 @@ class Staging:
         if self._refusal:
             raise OverloadedError(self._refusal)
         if self._is_too_full:
-            count = self._full.bit_count()
+            count = len(self._full)
             n = self._target.code.n
             raise StorageFullError(f"{count} of {n} drives are out of space for this object")
         if have < self._needed:

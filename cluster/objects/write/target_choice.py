@@ -4,7 +4,6 @@ A body gets the full erasure code of the store if enough drives can take shards,
 """
 
 from collections.abc import Sequence
-from functools import partial
 
 import msgspec
 import trio
@@ -13,22 +12,23 @@ from cluster.base.errors import QuorumError, StorageFullError, UnavailableError
 from cluster.base.ids import PartitionId
 from cluster.drives.drive import FULL, STAGING, Drive
 from cluster.layout.partitions import Code, Partition
+from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.layout.quorum import Quorum, data_shards, needed_shards
 from cluster.objects.context import StoreContext
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """The partition and the code for one attempt to store a body. Sets of positions are bitmaps."""
+    """The partition and the code for one attempt to store a body."""
 
     partition: Partition
     drives: Sequence[Drive]  # one for each shard
     code: Code  # of the store
     k: int  # data shards of this body
-    needed: int  # shards that must be durable (I4)
-    avoid: int  # positions that get no shard
-    full: int  # avoided positions that are out of space, and so cannot be repaired later
-    slow: int = 0  # further positions that the code allows to leave out, because they are slow
-    lost: int = 0  # the number of positions that a forced recovery has given up
+    needed: int  # shards that must be durable before a record may refer to the body (I4)
+    avoid: PositionSet  # positions that get no shard
+    full: PositionSet  # avoided positions that are out of space, and so cannot be repaired later
+    slow: PositionSet  # further positions that the code allows to leave out, because they are slow
+    lost: int  # the number of positions that a forced recovery has given up
 
 
 class TargetChoice:
@@ -43,21 +43,28 @@ class TargetChoice:
         needs_all_drives: bool = False,
     ) -> None:
         """Prepares the choice for a body of `size` bytes (None if unknown). See PutRequest.needs_all_drives."""
-        self._needs_all_drives = self._waits_for_slow = needs_all_drives
+        self._needs_all_drives = needs_all_drives
+        self._waits_for_slow = needs_all_drives
         self._context = context
         self._layout = context.layout()
         self._code = self._layout.code
         self._drives = context.drives_of(partition)[: self._code.n]
         self._partition = self._layout.partition(partition)
+        self._lost = self._partition.count_lost(self._code)
         self._size = size
         self._failed: Target | None = None  # the last failed attempt
         # Drives that refused earlier bodies are avoided. If that leaves no target, they are tried after all, because
         # they may have space again.
         self._heeds_refusals = True
-        self._has_heeded = False
+        self._has_avoided_refusing = False
 
     def first(self) -> Target:
-        """Chooses the target of the first attempt. Raises StorageFullError, QuorumError."""
+        """Chooses the target of the first attempt from what this process knows, without asking any drive.
+
+        Raises:
+            StorageFullError: Too few drives can take shards, and at least one is full.
+            QuorumError: Too few drives can take shards, and none is full.
+        """
         target = self._choose()
         if target is not None:
             return target
@@ -78,102 +85,146 @@ class TargetChoice:
             raise error
         return target
 
-    def can_spare(self, slow: int, usable: int, full: int) -> bool:
+    def can_spare(self, slow: PositionSet, usable: PositionSet, full: PositionSet) -> bool:
         """Returns whether the body can be stored on the `usable` positions without the `slow` ones, with some code."""
-        code = self._code
-        left = usable & ~slow
-        lost = self._partition.count_lost(code)
-        k = data_shards(code.k, code.m, live=left.bit_count(), full=full.bit_count(), lost=lost)
+        remaining = usable - slow
+        k = self._count_data_shards(remaining, full)
         if k is None or self._waits_for_slow:
             return False
         if self._context.settings.ack == "shards":
             return True
-        machines = [self._layout.machines[one.node] for one in self._partition.positions]
-        return is_spread(left, usable, machines, k)
+        machines = [self._layout.machines[position.node] for position in self._partition.positions]
+        return is_spread(remaining, usable, machines, k)
 
     def _choose(self) -> Target | None:
+        """Plans an attempt. As a last resort, it starts afresh with the drives that have refused earlier bodies."""
         target = self._plan()
-        if target is None and self._has_heeded:
+        if target is None and self._has_avoided_refusing:
             self._heeds_refusals = False
-            self._has_heeded = False
+            self._has_avoided_refusing = False
             self._failed = None
             return self._plan()
         return target
 
     def _plan(self) -> Target | None:
-        """Returns how the partition would store the body, or None if it cannot or would repeat a failed attempt."""
-        partition = self._partition
-        drives = self._drives
+        """Returns how the partition would store the body, or None if it cannot or would repeat a failed attempt.
+
+        Drives that are full or unavailable never get a shard. Those that are about to stop, and then those that are
+        slow, are left out only if the others suffice. The drives that remain determine the number of data shards.
+        """
         code = self._code
-        full_drives = self._context.full_drives
-        failed = self._failed
-        full = full_drives.find_full(drives)
-        avoid = sum(1 << p for p, drive in enumerate(drives) if drive.state not in STAGING)
-        if failed is not None:
-            avoid = avoid | failed.avoid
-            full = full | failed.full
-        elif self._heeds_refusals:
-            refusing = full_drives.find_refusing(drives, (self._size or 0) // code.k + 1) & ~full
-            self._has_heeded = self._has_heeded or bool(refusing)
-            full = full | refusing
-        avoid |= full
-        leaving = self._find_leaving()
-        lost = partition.count_lost(code)
-        count_k = partial(data_shards, code.k, code.m, full=full.bit_count(), lost=lost)
-        # Nodes that are about to stop get no shards, unless the partition cannot do without them.
-        if leaving and count_k(live=code.n - (avoid | leaving).bit_count()) is not None:
-            avoid |= leaving
-        slow = (self._find_slow() | (0 if failed is None else failed.slow)) & ~avoid
-        if slow and not self.can_spare(slow, ~avoid & (1 << code.n) - 1, full):
-            slow = 0
-            self._waits_for_slow |= failed is not None  # or the next attempt would end as the last
-        k = count_k(live=code.n - (avoid | slow).bit_count())
-        if k is None or (
-            failed is not None and k >= failed.k and not failed.slow & ~(slow | avoid)
-        ):
+        everywhere = PositionSet.first(code.n)
+        full = self._find_full()
+        usable = everywhere - full - self._find_unavailable()
+        usable = self._without_leaving(usable, full)
+        slow = self._choose_slow_to_spare(usable, full)
+        k = self._count_data_shards(usable - slow, full)
+        avoid = everywhere - usable
+        if k is None or self._repeats_failure(k, avoid, slow):
             return None
         if self._needs_all_drives and avoid:
             return None
         return Target(
-            partition=partition,
-            drives=drives,
+            partition=self._partition,
+            drives=self._drives,
             code=code,
             k=k,
             avoid=avoid,
             full=full,
-            lost=lost,
+            lost=self._lost,
             slow=slow,
-            needed=needed_shards(k, code.k, code.n, lost),
+            needed=needed_shards(k, code.k, code.n, self._lost),
         )
 
-    def _find_slow(self) -> int:
-        slow = self._context.write_monitor.slow_drives.find(trio.current_time())
-        drives = self._drives if slow else ()
-        return sum(1 << p for p, drive in enumerate(drives) if drive.drive_id in slow)
+    def _find_full(self) -> PositionSet:
+        """Returns the positions that are out of space, or probably have too little for a shard of this body."""
+        full_drives = self._context.full_drives
+        full = full_drives.find_full(self._drives)
+        if self._failed is not None:
+            return full | self._failed.full
+        if not self._heeds_refusals:
+            return full
+        shard_bytes = (self._size or 0) // self._code.k + 1
+        refusing = full_drives.find_refusing(self._drives, shard_bytes)
+        if refusing.issubset(full):
+            return full
+        self._has_avoided_refusing = True
+        return full | refusing
 
-    def _find_leaving(self) -> int:
-        """Returns a bitmap of the positions whose nodes have announced a stop."""
+    def _find_unavailable(self) -> PositionSet:
+        """Returns the positions whose drives take no shards now, or have failed in the last attempt."""
+        unavailable = PositionSet.of(
+            position for position, drive in enumerate(self._drives) if drive.state not in STAGING
+        )
+        if self._failed is not None:
+            unavailable |= self._failed.avoid
+        return unavailable
+
+    def _without_leaving(self, usable: PositionSet, full: PositionSet) -> PositionSet:
+        """Removes the positions whose nodes have announced a stop, unless the partition cannot do without them."""
         nodes = self._context.stop_notices.leaving(trio.current_time())
-        positions = self._partition.positions[: self._code.n] if nodes else ()
-        return sum(1 << p for p, position in enumerate(positions) if position.node in nodes)
+        if not nodes:
+            return usable
+        holders = self._partition.positions[: self._code.n]
+        leaving = PositionSet.of(
+            position for position, holder in enumerate(holders) if holder.node in nodes
+        )
+        staying = usable - leaving
+        if self._count_data_shards(staying, full) is None:
+            return usable
+        return staying
+
+    def _choose_slow_to_spare(self, usable: PositionSet, full: PositionSet) -> PositionSet:
+        """Returns the usable positions that are slow if the body can do without all of them, and otherwise none."""
+        slow = self._find_slow() & usable
+        if not slow or self.can_spare(slow, usable, full):
+            return slow
+        if self._failed is not None:
+            # Otherwise the next attempt would drop these drives on its way, and end like the last one.
+            self._waits_for_slow = True
+        return NO_POSITIONS
+
+    def _find_slow(self) -> PositionSet:
+        """Returns the positions whose drives are known to be slow, or were dropped as slow in the last attempt."""
+        slow = NO_POSITIONS if self._failed is None else self._failed.slow
+        slow_drives = self._context.write_monitor.slow_drives.find(trio.current_time())
+        if slow_drives:
+            slow |= PositionSet.of(
+                position
+                for position, drive in enumerate(self._drives)
+                if drive.drive_id in slow_drives
+            )
+        return slow
+
+    def _count_data_shards(self, live: PositionSet, full: PositionSet) -> int | None:
+        """Returns k for a body that is written to the `live` positions, or None if they are too few."""
+        code = self._code
+        return data_shards(code.k, code.m, live=len(live), full=len(full), lost=self._lost)
+
+    def _repeats_failure(self, k: int, avoid: PositionSet, slow: PositionSet) -> bool:
+        """Returns whether a plan neither has fewer data shards than the last attempt, nor uses a drive it spared."""
+        failed = self._failed
+        if failed is None or k < failed.k:
+            return False
+        return failed.slow.issubset(avoid | slow)
 
 
-def is_spread(durable: int, expected: int, machines: Sequence[str], k: int) -> bool:
+def is_spread(durable: PositionSet, expected: PositionSet, machines: Sequence[str], k: int) -> bool:
     """Returns whether the `durable` shards survive the loss of any one machine, or waiting for more would not help.
 
-    `durable` and `expected` are bitmaps of positions, and `machines[p]` is the machine of position p. Waiting does not
-    help if even the `expected` shards would not survive such a loss.
+    `machines[p]` is the machine of position p. Waiting does not help if even the `expected` shards would not survive
+    such a loss.
     """
-    return survives_a_machine(durable, machines, k) or not survives_a_machine(
-        durable | expected, machines, k
-    )
+    if survives_a_machine(durable, machines, k):
+        return True
+    return not survives_a_machine(durable | expected, machines, k)
 
 
-def survives_a_machine(positions: int, machines: Sequence[str], k: int) -> bool:
-    """Returns whether k of the shards in the bitmap `positions` remain after the loss of any one machine.
+def survives_a_machine(positions: PositionSet, machines: Sequence[str], k: int) -> bool:
+    """Returns whether k of the shards at `positions` remain after the loss of any one machine.
 
     This is a simplified form of Tahoe-LAFS's "servers of happiness", since a drive holds only one shard of a body.
     """
-    held = [machine for position, machine in enumerate(machines) if positions >> position & 1]
-    most = max((held.count(machine) for machine in held), default=0)
-    return len(held) - most >= k
+    holders = [machine for position, machine in enumerate(machines) if position in positions]
+    most_on_one_machine = max((holders.count(machine) for machine in holders), default=0)
+    return len(holders) - most_on_one_machine >= k

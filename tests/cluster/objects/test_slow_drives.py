@@ -37,7 +37,7 @@ def test_laggards(local, remote, laggards):
         BusyTime(seconds, position, 0.001 * (position >= len(local)), 4)
         for position, seconds in enumerate(local + remote)
     ]
-    assert find_laggards(times, fewest=4, needed=5) == laggards
+    assert find_laggards(times, fewest=4, needed=5).bitmap == laggards
 
 
 def test_a_distant_drive_is_no_laggard():

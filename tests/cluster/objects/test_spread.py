@@ -3,6 +3,7 @@
 import pytest
 from hypothesis import given, strategies as st
 
+from cluster.layout.position_set import PositionSet
 from cluster.objects.write.target_choice import is_spread, survives_a_machine
 
 
@@ -35,7 +36,7 @@ THREE, SIX, ONE = machines(1, 2, 3, 1, 2, 3), machines(1, 2, 3, 4, 5, 6), machin
 def test_surviving_the_loss_of_a_machine_depends_on_the_shard_positions(
     positions, places, k, survives
 ):
-    assert survives_a_machine(positions, places, k) is survives
+    assert survives_a_machine(PositionSet(positions), places, k) is survives
 
 
 @given(st.lists(st.integers(1, 4), min_size=1, max_size=8), st.integers(0, 255), st.integers(1, 5))
@@ -46,11 +47,11 @@ def test_the_result_matches_removing_each_machine_in_turn(numbers, positions, k)
         sum(positions >> p & 1 and place != lost for p, place in enumerate(places))
         for lost in places
     ]
-    assert survives_a_machine(positions, places, k) is (min(left) >= k)
+    assert survives_a_machine(PositionSet(positions), places, k) is (min(left) >= k)
 
 
 def test_a_put_does_not_wait_for_an_unattainable_spread():
-    assert is_spread(0b011011, 0b011011, THREE, 4)
-    assert is_spread(0b011111, 0b111111, ONE, 4)
-    assert not is_spread(0b011111, 0b111111, THREE, 4)
-    assert is_spread(0b111111, 0b111111, THREE, 4)
+    assert is_spread(PositionSet(0b011011), PositionSet(0b011011), THREE, 4)
+    assert is_spread(PositionSet(0b011111), PositionSet(0b111111), ONE, 4)
+    assert not is_spread(PositionSet(0b011111), PositionSet(0b111111), THREE, 4)
+    assert is_spread(PositionSet(0b111111), PositionSet(0b111111), THREE, 4)
