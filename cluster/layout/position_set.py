@@ -27,8 +27,10 @@ class PositionSet(msgspec.Struct, frozen=True):
         """Returns the positions from 0 to `count` - 1, which are all those of a code with `count` shards."""
         return cls((1 << count) - 1)
 
-    def __contains__(self, position: int) -> bool:
-        return self.bitmap >> position & 1 == 1
+    def __contains__(self, position: object) -> bool:
+        if not isinstance(position, int) or position < 0:
+            return False
+        return bool(self.bitmap >> position & 1)
 
     def __iter__(self) -> Iterator[int]:
         for position in range(self.bitmap.bit_length()):

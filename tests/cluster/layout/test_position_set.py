@@ -8,7 +8,7 @@ POSITIONS = st.integers(0, 70)
 SETS = st.frozensets(POSITIONS)
 
 
-@given(st.lists(POSITIONS), POSITIONS)
+@given(st.lists(POSITIONS), st.integers(-1, 71))
 def test_a_set_has_the_members_of_a_frozenset(members, position):
     positions = PositionSet.of(members)
     model = frozenset(members)
