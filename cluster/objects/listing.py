@@ -74,7 +74,7 @@ async def list_versions(
 
     Drives roll up only live keys, but this listing must also show a common prefix that holds nothing but delete
     markers. Keys are therefore rolled up here. If a page of rows ends inside a common prefix, the next page starts
-    after that prefix.
+    after that prefix. See Objects.list_versions for the arguments and errors.
     """
     stop = end_of(object_row(bucket.bucket_id, prefix))
     position = start if start.key >= prefix else VersionPosition(prefix)

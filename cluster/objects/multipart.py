@@ -75,10 +75,10 @@ async def create_upload(
 async def get_upload(context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId) -> Upload:
     """Finds an open upload. Raises NotFoundError("upload")."""
     reading = await context.registers.read(context.key_ref(bucket, key))
-    found = find_upload(reading.state, upload)
-    if found is None:
+    open_upload = find_upload(reading.state, upload)
+    if open_upload is None:
         raise NotFoundError("upload")
-    return found
+    return open_upload
 
 
 async def put_part(
@@ -113,10 +113,10 @@ async def list_stored_parts(
     """Returns the parts numbered above `after`, and whether more follow."""
     await get_upload(context, bucket, key, upload)
     first = min(after, MAX_PART_NUMBER) + 1
-    found, cursor = await _scan_parts(context, bucket, key, upload, first, limit + 1)
+    scanned, cursor = await _scan_parts(context, bucket, key, upload, first, limit + 1)
     infos = [
         PartInfo(part=version.parts[0], mtime_ms=version.mtime_ms)
-        for version in (_live(item) for item in found)
+        for version in (_live(record) for record in scanned)
     ]
     return infos[:limit], len(infos) > limit or cursor is not None
 
@@ -222,7 +222,7 @@ async def list_uploads(
     deadline: float,
 ) -> tuple[Sequence[UploadInfo], bool]:
     """Returns open uploads by key and creation time, and whether more follow."""
-    found, cursor = await Scanner(context.registers, deadline).scan_uploads(
+    scanned, cursor = await Scanner(context.registers, deadline).scan_uploads(
         bucket.bucket_id,
         bucket.epoch,
         start,
@@ -231,11 +231,11 @@ async def list_uploads(
         skips_corrupt=skips_corrupt,
     )
     infos: list[UploadInfo] = []
-    for item in found:
-        key = object_key(item.row)
+    for record in scanned:
+        key = object_key(record.row)
         if infos and len(infos) >= limit:
             return infos, True
-        state = item.state
+        state = record.state
         assert state is not None
         infos += [UploadInfo(key=key, upload=upload) for upload in state.uploads]
     return infos, cursor is not None
@@ -258,16 +258,16 @@ async def _stored_parts(
     context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId
 ) -> Sequence[Part]:
     """Returns all parts of an upload. They are decoded in batches, so that other requests are not held up."""
-    found, _ = await _scan_parts(context, bucket, key, upload, 1, MAX_PART_NUMBER)
+    scanned, _ = await _scan_parts(context, bucket, key, upload, 1, MAX_PART_NUMBER)
     parts: list[Part] = []
-    for start in range(0, len(found), _BATCH_PARTS):
-        parts += [_live(item).parts[0] for item in found[start : start + _BATCH_PARTS]]
+    for start in range(0, len(scanned), _BATCH_PARTS):
+        parts += [_live(record).parts[0] for record in scanned[start : start + _BATCH_PARTS]]
         await trio.lowlevel.checkpoint()
     return parts
 
 
-def _live(item: ScannedRow) -> Version:
-    state = item.state
+def _live(record: ScannedRow) -> Version:
+    state = record.state
     assert state is not None
     assert state.live is not None
     return state.live

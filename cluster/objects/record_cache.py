@@ -93,7 +93,7 @@ class RecordCache:
 
     def clear(self) -> None:
         """Drops all entries."""
-        self._left += sum(_cost_of(*item) for item in self._entries.items())
+        self._left += sum(_cost_of(key, entry) for key, entry in self._entries.items())
         self._entries.clear()
 
     def _find(self, row: RowKey) -> _Entry | None:

@@ -69,9 +69,9 @@ class StopNotices:
     def copy_all(self, now: float) -> tuple[NoticeCopy, ...]:
         """Returns the notices in force."""
         return tuple(
-            NoticeCopy(sender, tuple(one.nodes), one.in_maintenance)
-            for sender, one in self._notices.items()
-            if now < one.expires_at
+            NoticeCopy(sender, tuple(notice.nodes), notice.in_maintenance)
+            for sender, notice in self._notices.items()
+            if now < notice.expires_at
         )
 
     def replace_all(self, copies: Sequence[NoticeCopy], now: float) -> None:

@@ -119,7 +119,8 @@ class ObjectStore:
     def check_put(self, partition: PartitionId) -> None:
         """Raises StorageFullError or UnavailableError if a PUT to this partition would fail now."""
         members_of = self.context.registers.members_of
-        for members in (members_of(SYSTEM), members_of(partition)):  # the system set has the bucket
+        # A PUT also needs the record of its bucket, which is a system register.
+        for members in (members_of(SYSTEM), members_of(partition)):
             if members.electorate.cannot_accept(members.unable()):
                 raise UnavailableError("too few drives are available for a write quorum")
         members_of(partition).require_free_space()

@@ -85,7 +85,9 @@ def pack_outlines(
     """Returns what a cold version keeps of its parts: `Tiered.parts`, its `body`, and that body row if it needs one."""
     if version.upload_id is None:
         return (), None, {}
-    outlines = tuple(PartOutline(p.number, p.size, p.etag, p.attributes) for p in parts)
+    outlines = tuple(
+        PartOutline(part.number, part.size, part.etag, part.attributes) for part in parts
+    )
     if len(outlines) <= PARTS_IN_RECORD:
         return outlines, None, {}
     data = msgspec.msgpack.encode(outlines)

@@ -34,7 +34,7 @@ class WriteCounts:
         self._counts[_SLOTS if row.startswith(SYSTEM_BUCKET) else crc32(row) % _SLOTS] += 1
 
     def read(self, layout: Layout, row: RowKey) -> WriteCounters | None:
-        """Returns the counters that cover a register, or None if other nodes have drives of it or of the system set.
+        """Returns the counters that cover a register, or None if other nodes have drives of it or the system registers.
 
         The result of a quorum read that begins after this call stays current as long as the counters are unchanged,
         because any newer state must first be accepted by a quorum of the same drives. A layout change is a write to a

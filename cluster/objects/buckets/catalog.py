@@ -4,7 +4,7 @@ A request may use a cached record without reading the register, because the quor
 that is no longer current (ADR 33). To that end a change takes three steps:
 
 1. It raises the record's revision and marks it as `changing`. A marked record is never used from a cache.
-2. It fences the bucket's sets at that revision, so that they refuse all records that were cached before.
+2. It fences the bucket's drives at that revision, so that they refuse all records that were cached before.
 3. It writes the new content and removes the mark, if the record is still that of step 1.
 
 The change takes effect in step 3. If it ends earlier, the bucket keeps its content, and each request reads the register
@@ -234,33 +234,33 @@ class Buckets:
             # It matches no record now. It is not discarded, because requests that end meanwhile need `find_known`.
             known.version_ballot = BALLOT_ZERO
             known.cached = None
-        found = await self._read(bucket.name, self._layout().epoch)
-        if found.bucket_id != bucket.bucket_id:
+        current = await self._read(bucket.name, self._layout().epoch)
+        if current.bucket_id != bucket.bucket_id:
             raise NotFoundError("bucket", bucket.name)
-        return found
+        return current
 
     async def list(
         self, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
     ) -> Sequence[Bucket]:
         """See Objects.list_buckets. Records that are not cached are read concurrently."""
-        found: dict[str, Bucket] = {}
+        buckets: dict[str, Bucket] = {}
 
         async def find(item: tuple[str, Ballot]) -> None:
             name, version_ballot = item
             known = self._known.get(name)
             if known is not None and known.version_ballot == version_ballot:
-                found[name] = known.bucket
+                buckets[name] = known.bucket
                 return
             with contextlib.suppress(NotFoundError):
-                found[name] = await self.get(name)
+                buckets[name] = await self.get(name)
 
-        while wanted := limit - len(found):  # some may have been deleted since the scan
+        while wanted := limit - len(buckets):  # some may have been deleted since the scan
             names = await recorded_names(self._registers, prefix=prefix, after=after, limit=wanted)
             await run_for_each(names, find, BUCKETS_AT_ONCE)
             if len(names) < wanted:
                 break
             after = names[-1][0]
-        return [found[name] for name in sorted(found)]
+        return [buckets[name] for name in sorted(buckets)]
 
     async def set_versioning(self, bucket: Bucket, versioning: Versioning) -> Bucket:
         """Changes the versioning mode of a bucket.

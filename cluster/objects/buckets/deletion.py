@@ -164,7 +164,7 @@ async def is_bucket_empty(registers: RegisterClient, bucket: BucketId) -> bool:
     cursor: RowKey | None = low
     while cursor is not None:
         span = Span(start=cursor, stop=end_of(low), bucket_epoch=ANY_EPOCH)
-        found, cursor = await Scanner(registers).scan(span, 100, only_live=False)
-        if any(decode_outline(item.encoded) for item in found):
+        scanned, cursor = await Scanner(registers).scan(span, 100, only_live=False)
+        if any(decode_outline(record.encoded) for record in scanned):
             return False
     return True

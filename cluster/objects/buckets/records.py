@@ -1,4 +1,4 @@
-"""Reads and writes bucket records. Each bucket name has one register in the system set."""
+"""Reads and writes bucket records. Each bucket name has one system register."""
 
 import sys
 from contextlib import suppress
@@ -59,10 +59,11 @@ def bucket_name(row: RowKey) -> str:
 
 async def read_bucket(registers: RegisterClient, name: str) -> tuple[BucketRecord, Ballot]:
     """Reads a bucket's record, and the ballot at which it was written. Raises NotFoundError("bucket")."""
-    found = await registers.read_document(_PREFIX + name.encode())
-    if found is None:
+    document = await registers.read_document(_PREFIX + name.encode())
+    if document is None:
         raise NotFoundError("bucket", name)
-    return decode_bucket(found[0]), found[1].version_ballot
+    content, version = document
+    return decode_bucket(content), version.version_ballot
 
 
 async def write_bucket(
@@ -84,9 +85,9 @@ async def recorded_buckets(registers: RegisterClient) -> set[BucketId]:
     """
     ids: set[BucketId] = set()
     for name, _ in await recorded_names(registers):
-        found = await registers.read_document(_PREFIX + name.encode())
-        if found is not None:
-            ids.add(decode_bucket(found[0]).bucket_id)
+        document = await registers.read_document(_PREFIX + name.encode())
+        if document is not None:
+            ids.add(decode_bucket(document[0]).bucket_id)
     return ids
 
 
@@ -95,7 +96,7 @@ async def recorded_names(
 ) -> list[tuple[str, Ballot]]:
     """Lists the names of buckets, each with its record's version ballot.
 
-    See Objects.list_buckets for the arguments.
+    See Objects.list_buckets for the arguments. The names come from a scan of the system registers. Raises QuorumError.
     """
     low = system_row(_PREFIX)
     first, last = (low + text.encode(errors="surrogatepass") for text in (prefix, after))
@@ -103,28 +104,33 @@ async def recorded_names(
     cursor: RowKey | None = RowKey(max(first, last + b"\0"))
     while cursor is not None and len(names) < limit:
         span = Span(start=cursor, stop=end_of(first), bucket_epoch=0)
-        found, cursor = await Scanner(registers).scan(span, min(limit - len(names), 1000))
+        scanned, cursor = await Scanner(registers).scan(span, min(limit - len(names), 1000))
         names += [
-            (item.row[len(low) :].decode(), decode_outline(item.encoded)[0].version_ballot)
-            for item in found
+            (record.row[len(low) :].decode(), decode_outline(record.encoded)[0].version_ballot)
+            for record in scanned
         ]
     return names
 
 
 async def read_era(registers: RegisterClient) -> int:
-    """Reads the current era."""
-    found = await registers.read_document(_ERA)
-    return int(found[0]) if found is not None else 0
+    """Reads the current era from its system document, or 0 if none has begun. Raises UnavailableError."""
+    document = await registers.read_document(_ERA)
+    return int(document[0]) if document is not None else 0
 
 
 async def begin_era(registers: RegisterClient) -> int:
     """Begins a new era and returns it. If another node has just begun that era, the result is the same.
 
-    Every request that carries the new era has looked up its bucket after this call began.
+    Every request that carries the new era has looked up its bucket after this call began. Raises UnavailableError.
     """
-    found = await registers.read_document(_ERA)
-    era = 1 + (int(found[0]) if found is not None else 0)
-    expect = HeadIs(version_ballot=found[1].version_ballot if found is not None else None)
+    document = await registers.read_document(_ERA)
+    if document is None:
+        era = 1
+        expect = HeadIs(version_ballot=None)
+    else:
+        content, version = document
+        era = int(content) + 1
+        expect = HeadIs(version_ballot=version.version_ballot)
     with suppress(PreconditionError):
         await registers.write_document(_ERA, b"%d" % era, expect=(expect,))
     return era

@@ -1,4 +1,9 @@
-"""The interface between S3 and the object store: buckets, objects, uploads, listings, and the operations on them."""
+"""The interface between S3 and the object store: buckets, objects, uploads, listings, and the operations on them.
+
+Begin with `operations.Objects`, which documents each operation and its errors. The other modules define its arguments
+and results: `buckets`, `writes`, `reads` and `listings`. The S3 layer keeps its own metadata in `attributes`, which are
+bytes that it encodes itself.
+"""
 
 from cluster.layout.levels import FOURTH_LEVEL
 from cluster.metadata.scan import is_page_due

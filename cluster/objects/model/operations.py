@@ -26,6 +26,9 @@ class Objects(Protocol):
 
     A `bucket` argument is a result of `get_bucket`. Every operation raises NotFoundError("bucket") if that bucket has
     since been deleted. The `cause` of a write is reported to the subscribers of the bucket.
+
+    Any operation that asks the drives can raise UnavailableError. A write may then have taken effect or not. Sizes are
+    in bytes, and a `deadline` is in seconds on the clock of `trio.current_time`.
     """
 
     async def create_bucket(
@@ -99,7 +102,7 @@ class Objects(Protocol):
         `change` is called again after each conflicting write. New subscriptions apply to every write that takes effect
         after the call has returned, even if it began earlier.
 
-        Raises UnavailableError, also if one of the bucket's placement sets has no write quorum. The change may then be
+        Raises UnavailableError, also if any partition of the bucket's keys has no write quorum. The change may then be
         in effect, except for writes that had begun. Repeating the call completes it.
         """
         ...
@@ -115,7 +118,15 @@ class Objects(Protocol):
     async def put(self, bucket: Bucket, key: bytes, request: PutRequest) -> Version:
         """Stores a body under a key, and returns the version as committed.
 
-        Raises PreconditionError, TooManyVersionsError, QuotaExceededError, StorageFullError, UnavailableError.
+        When it returns, the data and the record are durable. Errors of the request's `source` and `summarize` pass
+        through, and nothing becomes visible then.
+
+        Raises:
+            PreconditionError: `request.expect` does not hold at the commit.
+            TooManyVersionsError: The key cannot take another version.
+            QuotaExceededError: The body does not fit into the quota of the bucket, its account or its creator.
+            StorageFullError: Too many drives of the key's partition are out of space.
+            UnavailableError: Too few drives answer, or a node is overloaded. The version may have been committed.
         """
         ...
 

@@ -47,5 +47,9 @@ class Object(Protocol):
         ...
 
     async def open(self, start: int, stop: int) -> Reader:
-        """Opens a reader for the bytes [start, stop) of the object, and verifies the first chunk."""
+        """Opens a reader for the bytes [start, stop) of the object, and verifies the first chunk.
+
+        The range must lie within the object, and the caller must close the reader. Raises UnavailableError if too few
+        shards can be read, and CorruptError if they do not match their digests.
+        """
         ...

@@ -50,10 +50,8 @@ class Imported(msgspec.Struct, frozen=True, array_like=True):
     is_null: bool = False  # it stays the null version, unless the key has another
     is_replica: bool = False
     revives: bool = False  # it is stored even if it was deleted
-    foreign_id: bytes = b""  # level 4; see Version.foreign_id
-    is_appended: bool = (
-        False  # level 4; it has no order key, and is inserted as the current version
-    )
+    foreign_id: bytes = b""  # see Version.foreign_id
+    is_appended: bool = False  # it has no order key, and is inserted as the current version
 
     @property
     def is_inserted(self) -> bool:

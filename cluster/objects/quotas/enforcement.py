@@ -316,8 +316,8 @@ class Quotas:
         while cursor is not None:
             span = Span(start=cursor, stop=end_of(first), bucket_epoch=0)
             rows, cursor = await Scanner(self._registers).scan(span, _LEDGERS_AT_A_TIME)
-            for found in rows:
-                owner = found.row.removeprefix(first).decode()
+            for record in rows:
+                owner = record.row.removeprefix(first).decode()
                 ledgers[owner] = await self.read(owner)
         return ledgers
 
@@ -409,7 +409,11 @@ class Quotas:
         now = trio.current_time()
         if now - self._pruned_at > _IDLE_SECONDS:
             self._pruned_at = now
-            self._accounts = {key: one for key, one in self._accounts.items() if one.expires > now}
+            self._accounts = {
+                key: account for key, account in self._accounts.items() if account.expires > now
+            }
             self._tallies = {
-                key: one for key, one in self._tallies.items() if one.users or one.expires > now
+                key: tally
+                for key, tally in self._tallies.items()
+                if tally.users or tally.expires > now
             }

@@ -18,11 +18,11 @@ class ChunkBuffer:
         self._buffer = buffer
         self._lanes: list[list[memoryview]] = [[] for _ in range(k)]
         if buffer is not None:
-            at = 0
+            offset = 0
             for length in lengths:
                 for lane in self._lanes:
-                    lane.append(buffer[at : at + length])
-                    at += length
+                    lane.append(buffer[offset : offset + length])
+                    offset += length
         self._free = list(range(k))
         self._unsettled = 0  # reads that are in flight, were cancelled or have failed
 

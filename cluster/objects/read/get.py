@@ -541,14 +541,14 @@ async def _load_piece(
 
 def _requested_bytes(piece: Piece, stripes: Plain) -> list[memoryview]:
     buffers: list[memoryview] = []
-    at = piece.run.start * piece.shape.stripe_bytes
+    offset = piece.run.start * piece.shape.stripe_bytes
     for blocks in stripes:
         for block in blocks:
-            low = max(piece.low - at, 0)
-            high = min(piece.high - at, len(block))
+            low = max(piece.low - offset, 0)
+            high = min(piece.high - offset, len(block))
             if low < high:
                 buffers.append(block[low:high])
-            at += len(block)
+            offset += len(block)
     return buffers
 
 

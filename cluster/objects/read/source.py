@@ -36,7 +36,10 @@ class ObjectSource(msgspec.Struct, frozen=True):
 
 
 async def object_source(source: Object, start: int = 0, stop: int | None = None) -> ObjectSource:
-    """Opens a Source over the bytes [start, stop) of an object."""
+    """Opens a Source over the bytes [start, stop) of an object. The caller must close it.
+
+    The first chunk is read at once, so this raises the errors of Object.open.
+    """
     end = source.version.size if stop is None else stop
     return ObjectSource(end - start, await source.open(start, end))
 

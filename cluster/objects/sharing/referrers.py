@@ -132,7 +132,12 @@ async def list_referrers(
     )
     rows, _ = await Scanner(registers).scan(span, limit)
     states = (row.state for row in rows)
-    return [decode_referrer(v.attributes) for state in states if state for v in state.versions]
+    return [
+        decode_referrer(version.attributes)
+        for state in states
+        if state
+        for version in state.versions
+    ]
 
 
 async def _has_referrers(registers: RegisterClient, body: SharedBody, near: bytes) -> bool:

@@ -65,7 +65,11 @@ async def set_dedup(context: StoreContext, name: str, *, is_on: bool) -> None:
     if sharing is None:
         if not is_on:
             return
-        siblings = (b.sharing for b in await context.buckets.list() if b.owner == bucket.owner)
+        siblings = (
+            sibling.sharing
+            for sibling in await context.buckets.list()
+            if sibling.owner == bucket.owner
+        )
         new = Sharing(context.runtime.rng.randbytes(SPACE_BYTES), reserved=(0,))
         sharing = next(filter(None, siblings), new)
     await context.buckets.set_sharing(bucket, replace(sharing, is_on=is_on))

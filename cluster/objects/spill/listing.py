@@ -88,11 +88,11 @@ def _merge(own: Sequence[Version], spills: _Spills) -> Sequence[Version]:
 def versions_after(versions: Sequence[Version], behind: bytes | None) -> Sequence[Version]:
     """Returns the versions that follow the position `behind` in a listing. See VersionPosition."""
     order = _order_behind(versions, behind)
-    return versions if order is None else [v for v in versions if v.order < order]
+    return versions if order is None else [version for version in versions if version.order < order]
 
 
 def _order_behind(versions: Sequence[Version], behind: bytes | None) -> bytes | None:
     """Resolves `behind`, which may be NULL_VERSION, to an order key, or to None for the newest version."""
     if behind != NULL_VERSION:
         return behind
-    return next((v.order for v in versions if v.version_id is None), None)
+    return next((version.order for version in versions if version.version_id is None), None)

@@ -59,15 +59,14 @@ async def find_register(
     for _ in range(_MAX_TRIES):
         if version_id is None or state.spilled is None or not is_spilled(version_id, state):
             return ref, state
-        found = await find_spill(registers, ref, version_id)
-        # A move into a spill register that is newer than `state` may be unfinished. Until it finishes, that register
-        # holds only a copy, and readers would not see a change to it.
-        if (
-            found is not None
-            and spill_ballot(found[0].row) < state.spilled.changed
-            and find_by_order(found[1], version_id[:ORDER_BYTES]) is not None
-        ):
-            return found
+        spill = await find_spill(registers, ref, version_id)
+        if spill is not None:
+            spill_ref, spill_state = spill
+            # A move into a spill register that is newer than `state` may be unfinished. Until it finishes, that
+            # register holds only a copy, and readers would not see a change to it.
+            is_settled = spill_ballot(spill_ref.row) < state.spilled.changed
+            if is_settled and find_by_order(spill_state, version_id[:ORDER_BYTES]) is not None:
+                return spill
         again = (await registers.read(ref)).state
         if again.spilled == state.spilled:
             return ref, again  # nothing moved during the search, so no spill register has it
@@ -94,8 +93,11 @@ async def resolve_version(
     if version_id is None or not is_unresolved(version_id):
         return version_id
     state = (await registers.read(ref)).state
-    found = await find_foreign(registers, ref, state, foreign_id_of(version_id))
-    return version_id if found is None else found[0]
+    located = await find_foreign(registers, ref, state, foreign_id_of(version_id))
+    if located is None:
+        return version_id
+    stored_id, _ = located
+    return stored_id
 
 
 async def find_foreign(
@@ -116,12 +118,15 @@ async def find_foreign(
 async def find_spill(
     registers: RegisterClient, ref: RegisterRef, order: bytes
 ) -> tuple[RegisterRef, KeyState] | None:
-    """Returns the newest non-empty spill register among those that begin at or below an order key or id."""
+    """Returns the newest non-empty spill register among those that begin at or below an order key or id.
+
+    `ref` is the key's own register. The result comes from a scan of its partition. Raises QuorumError.
+    """
     start, stop = spills_from(ref.row, order[:ORDER_BYTES])
     span = Span(start=start, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-    found, _ = await Scanner(registers).scan(span, 1, only_live=False)
-    state = found[0].state if found else None
-    return None if state is None else (replace(ref, row=found[0].row), state)
+    scanned, _ = await Scanner(registers).scan(span, 1, only_live=False)
+    state = scanned[0].state if scanned else None
+    return None if state is None else (replace(ref, row=scanned[0].row), state)
 
 
 async def change_version(
@@ -252,8 +257,8 @@ async def _begin_return(registers: RegisterClient, ref: RegisterRef, state: KeyS
     """Begins to move the versions of the newest spill register back into the record."""
     spilled = state.spilled
     assert spilled is not None
-    found = await find_spill(registers, ref, spilled.below)
-    after = None if found is None else replace(spilled, move=Move.BACK, row=found[0].row)
+    spill = await find_spill(registers, ref, spilled.below)
+    after = None if spill is None else replace(spilled, move=Move.BACK, row=spill[0].row)
     await registers.commit(ref, MoveVersions(since=spilled.changed, spilled=after))
 
 

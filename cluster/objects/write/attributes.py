@@ -19,10 +19,10 @@ _MAX_TRIES = 8  # retries are needed if other requests change the same version
 
 def choose_by_order(state: KeyState, order: bytes | None) -> Version:
     """Returns the version or delete marker with this order key. Raises NotFoundError("version")."""
-    found = find_by_order(state, order or b"")
-    if found is None:
+    version = find_by_order(state, order or b"")
+    if version is None:
         raise NotFoundError("version")
-    return found
+    return version
 
 
 async def change_attributes(

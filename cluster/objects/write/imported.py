@@ -158,10 +158,14 @@ async def _aim_at_gap(
     )
     if state.spilled is None or not is_spilled(gap.version_id, state):
         return insertion
-    found = await find_spill(registers, ref, gap.order)
-    if found is None or gap not in found[1].versions:
-        return insertion  # without `joins`, it is refused, and the caller searches again
-    return replace(insertion, searched=state.spilled.changed, joins=found[0].row)
+    spill = await find_spill(registers, ref, gap.order)
+    # Without `joins`, the insertion is refused, and the caller searches again.
+    if spill is None:
+        return insertion
+    spill_ref, spill_state = spill
+    if gap not in spill_state.versions:
+        return insertion
+    return replace(insertion, searched=state.spilled.changed, joins=spill_ref.row)
 
 
 def committed_version(done: Committed, mutation: PutVersion | CompleteUpload) -> Version:
