@@ -1,4 +1,4 @@
-"""Says what the loss of a disk costs that holds a state directory as well as a drive (ADR 79)."""
+"""Says what the loss of a disk costs that holds a state directory as well as a drive (ADR 11)."""
 
 import shlex
 from collections import defaultdict

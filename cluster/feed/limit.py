@@ -1,4 +1,4 @@
-"""Keeps the queues within a limit, so that a subscriber that is down cannot fill the drives (ADR 61).
+"""Keeps the queues within a limit, so that a subscriber that is down cannot fill the drives (ADR 45).
 
 The queues share one limit. Above it, the oldest changes of the largest queue *overflow*: they are passed to
 the owner of the queue, counted in a system document, and then removed (I23).

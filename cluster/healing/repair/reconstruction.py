@@ -85,7 +85,7 @@ class Rebuilder:
         self._readers = defaultdict[DriveId, FileThreads](FileThreads)
         self._coders = FileThreads(limit=_CODERS)
         self._admissions = defaultdict[Throttle, trio.StrictFIFOLock](trio.StrictFIFOLock)
-        # The wait for the cheapest source and the window follow recent reads, to fit any link and CPU (ADR 106).
+        # The wait for the cheapest source and the window follow recent reads, to fit any link and CPU (ADR 90).
         self._patience = Patience(context.settings.stall_seconds, factor=4, most_seconds=math.inf)
         self._delivered = DecayingSum(_WINDOW_SECONDS)  # bytes
         self._memory = Window(self._limit_memory)

@@ -2,7 +2,7 @@
 
 A shard in the local page cache is read at once, and any other by a task. Near data shards are read first, or local
 shards if the network is the limit, and slow drives last. A late read is hedged if the budget allows it, and a stalled
-one regardless of the budget. A read that only waits for its share of a full link is neither (ADR 107).
+one regardless of the budget. A read that only waits for its share of a full link is neither (ADR 32).
 """
 
 import math

@@ -183,7 +183,7 @@ def _count_streams(context: StoreContext, partition: PartitionId) -> int:
 def _choose_codec(layout: Layout, target: Target, upload: _Upload, size: int | None) -> str:
     """Returns the name of a new body's codec, which includes its rotation.
 
-    A body of one stripe is not rotated, because its shards are read together with its record (ADR 75).
+    A body of one stripe is not rotated, because its shards are read together with its record (ADR 34).
     """
     is_small = size is not None and size <= target.k * layout.block
     if is_small or target.k == target.code.n:

@@ -1,4 +1,4 @@
-"""The setting of a bucket that says whether the key /a means a, as on MinIO, or itself, as in AWS (ADR 116).
+"""The setting of a bucket that says whether the key /a means a, as on MinIO, or itself, as in AWS (ADR 97).
 
 A bucket gets it when it is created. One from version 1.2, or from a time without the dialect, gets it before the first
 request for such a key has any effect. After that, only an administrator can change it.
