@@ -13,6 +13,7 @@ from cluster.feed.delivery import QueueDelivery
 from cluster.feed.model import SubscriberUnavailableError
 from cluster.feed.outboxes import ChosenChanges
 from cluster.feed.queues import ChangeQueue
+from cluster.healing.rebalance.rebalancer import Rebalancer
 from cluster.layout.partitions import DriveRef
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buckets.deletion import Deletions
@@ -59,11 +60,12 @@ async def subscribed(rng, trace):
         await world.check(store)
 
 
-def stalled_collectors():
-    async def do_nothing(*_):
-        await trio.lowlevel.checkpoint()
+async def _do_nothing(*_):
+    await trio.lowlevel.checkpoint()
 
-    return replaced(ChangeCollector, "_queue", lambda _: do_nothing)
+
+def stalled_collectors():
+    return replaced(ChangeCollector, "_queue", lambda _: _do_nothing)
 
 
 async def rows_are_corrupt(rng, trace):
@@ -172,7 +174,8 @@ async def the_leader_dies(rng, trace):
 async def all_drives_are_replaced(rng, trace):
     """Replaces one drive after another, while the change is still in its record."""
     async with subscribed(rng, trace) as (world, clients, store, bucket):
-        with stalled_collectors():
+        # The rebalancer would take a replaced drive for a new one, since nobody marks it as failed.
+        with stalled_collectors(), replaced(Rebalancer, "_step", lambda _: _do_nothing):
             await clients.put(store, bucket, b"key")
             for position, old in enumerate(list(world.drives)):
                 place, node = PositionRef(0, position), world.node_of(old)
