@@ -74,8 +74,9 @@ class KeyEncryptionKeys:
         self._keys: _Keys = {}
         self._decrypted: dict[bytes, bytes] = {}  # secrets by their ids
         self._unusable: set[bytes] = set()  # the ids of those that must not encrypt
-        # The master keys with which those two were computed, and the ones that were held when the last read began.
+        # The master keys for which `_decrypted` and `_unusable` are valid. Both are cleared when these change.
         self._master_keys: MasterKeys | None = None
+        # The master keys that were held when the last read began. The document is read again when these change.
         self._read_with: MasterKeys | None = None
         self._read_at = -_FRESH_SECONDS
         self._reading = trio.Lock()

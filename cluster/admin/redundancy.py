@@ -96,7 +96,10 @@ def warn_of_index_disks(layout: Layout, drives: Sequence[DriveStatus]) -> str:
 
 
 def warn_of_placement(layout: Layout) -> str:
-    """Names a machine or a zone that has more shards of some objects than it need have, and than they can lose."""
+    """Returns a warning about a machine or a zone that holds more than m shards of some objects, or "".
+
+    It warns only while moves are planned, the code is not changing, and the drives allow a placement that avoids this.
+    """
     if not layout.has_moves or layout.code_change is not None:
         return ""
     disks = disks_of(layout)

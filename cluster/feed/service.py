@@ -157,7 +157,10 @@ class ChangeFeed(SubscriberQueues):
         return ranks
 
     def _review(self, nursery: trio.Nursery) -> None:
-        """Takes up or gives up the lead of partitions, and has the outboxes searched for changes that were missed."""
+        """Takes up or gives up the lead of partitions, and has the outboxes searched for changes that were missed.
+
+        This node leads a partition if it has the voting drive of rank 0 in it. See `_own_outboxes` for the ranks.
+        """
         ranks = self._rank_outboxes()
         if ranks and self._collector is None:
             self._collector = ChangeCollector(self._registers, self._settings)

@@ -125,7 +125,11 @@ class StopGate:
     def find_shortfall(
         self, nodes: Collection[NodeId], outlooks: Outlooks, drives: Collection[DriveId] = ()
     ) -> Obstacle | None:
-        """Returns an obstacle if too few drives would remain in the view of any node. `drives` stop as well."""
+        """Returns an obstacle if too few drives would remain without `nodes` and the further `drives`.
+
+        A drive of another node counts as absent if any node cannot use it. The obstacle is permanent if waiting cannot
+        help, because the stop would be refused even with all other drives in service, and none is still being filled.
+        """
         layout = self._context.layout()
         stopping = drives_on(layout, nodes).union(drives)
         absences = self._list_absences(nodes, outlooks)

@@ -50,7 +50,11 @@ class SupersededData:
         self._read_body = read_body
 
     def discard_replaced(self, key: RowKey, row: Row, register: Register) -> None:
-        """Discards what the row's newly chosen state replaced. It does not block."""
+        """Discards what the row's newly chosen state replaced, and clears the row's notes of that. It does not block.
+
+        What was replaced is known from the notes that the row took when it accepted states, and from the op ring, in
+        which the record lists the data that each of its recent operations removed.
+        """
         state = register.state
         is_simple = not (row.superseded or row.old_lists or row.closed_uploads or row.has_gap)
         if is_simple and not (state.ring and state.ring[-1].removed):

@@ -5,8 +5,8 @@ cluster.topology.changes defines when it is safe. When a drive is added or retir
 
 1. The `rebalancer`, on the first reachable node, lists a new drive with the size that `inventory` has measured. It then
    runs the planner, which names a learner for each position that should move.
-2. `next_steps` chooses a wave of these moves, and the rebalancer begins a handover for each. The learner now receives
-   new writes, but does not vote.
+2. `next_steps` chooses a wave of these moves, and the rebalancer begins a handover for each. An ACCEPT now also
+   needs a majority with the learner in the position, but reads and new shards still go to the old drive.
 3. `layout_changes.LayoutChanger`, on the learner's node, copies the existing rows and switches the position to the
    learner. The rebalancer finishes the handover once enough drives have adopted that epoch.
 4. The rows have filled the new drive's repair queue, so cluster.healing.repair copies the shards, and finally marks the

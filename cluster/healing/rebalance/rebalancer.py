@@ -218,7 +218,12 @@ class Rebalancer:
     # -- the list of drives
 
     async def _update_list(self, layout: Layout) -> None:
-        """Lists new drives once no more have come for a while, because nodes and drives are often added together."""
+        """Lists new drives once no more have come for a while, because nodes and drives are often added together.
+
+        Unless a drive is leaving, new drives wait for an operator if the code has no parity, or if using them would
+        greatly reduce the usable space. This also measures the listed drives periodically, and retires those that
+        their nodes have dropped.
+        """
         now = trio.current_time()
         unlisted = {ref for ref in self.known_drives() if ref.drive not in layout.entries}
         # These drives are listed without delay, because they are to replace a node or already hold positions.
@@ -339,6 +344,8 @@ class Rebalancer:
         )
         needs_plan = is_stranded or _has_impossible_move(layout, usable)
         given = tuple(disks), layout.code_change
+        # Planning is expensive, so it is repeated only if this key differs from that of the last plan. While a plan is
+        # needed, the key includes the epoch, so that a failed attempt is repeated once for each new layout.
         situation = given, not layout.has_moves, layout.epoch if needs_plan else 0
         if situation == self._planned_for:
             return
@@ -349,6 +356,7 @@ class Rebalancer:
             self._planned_for = situation
             return
         await self._propose_after(layout, planned)
+        # This is the key of a layout with moves, so the planner runs again when they have ended.
         self._planned_for = given, False, 0
 
     async def _end_handovers(

@@ -354,7 +354,11 @@ async def _compute(
 
 
 def _is_needed(layout: Layout, partition: PartitionId, part: Part, position: int) -> bool:
-    """Returns False if the body has full redundancy without this position, and the position is already complete."""
+    """Returns whether a missing shard is important enough to be written to the reserve of a full drive.
+
+    It is, unless the PUT left this position out, the body nevertheless got as many parity shards as the store's code
+    has, and the position is already complete.
+    """
     has_parity = part.staged.bit_count() - part.k >= layout.code.m
     is_complete = layout.partition(partition).positions[position].data_complete
     return bool(part.staged >> position & 1) or not has_parity or not is_complete

@@ -2,8 +2,9 @@
 
 Each drive has a durable repair queue of the bodies whose shard it lacks or cannot read (I17). A node reads the queues
 of its own drives, and asks the other drives of their partitions which of these bodies they lack as well. The node with
-the lowest affected position rebuilds all missing shards of a body from one read of k shards. Bodies with the fewest
-intact shards are repaired first.
+the lowest affected position rebuilds all missing shards of a body from one read of k shards. In case that node
+cannot, the others take over a random fraction of the bodies, and a sample of those that stay queued for a second round.
+Bodies with the fewest intact shards are repaired first.
 
 A repair never changes a record. It only restores shards where the record says they are.
 """
@@ -293,7 +294,10 @@ class ShardRepair:
             good = await self._scan_queues(good)
 
     async def _scan_queues(self, most: float) -> float:
-        """Repairs the bodies with at most `most` intact shards. Returns the next higher count, or infinity."""
+        """Repairs the bodies with at most `most` intact shards. Returns the next higher count, or infinity.
+
+        If the queues fit into one page, all bodies are repaired, whatever `most` is.
+        """
         copier = Copier(self._context.registers, KeySpace.OBJECTS, self._settings)
         after: DataId | None = NO_DATA_ID
         left = math.inf

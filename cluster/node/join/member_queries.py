@@ -61,7 +61,11 @@ async def answer_member_query(
 
 
 async def _find_running(query: MemberQuery, core: Core, ask: AskNode) -> tuple[NodeId, ...]:
-    """Connects to each candidate, because a node can return before the failure detector has noticed its end."""
+    """Returns the members with the name or the id in the query that are running.
+
+    Those that the failure detector considers up are also probed, because a node can restart and send this query before
+    the detector has noticed that its previous process has ended.
+    """
     running = []
 
     async def probe(node: NodeId) -> None:

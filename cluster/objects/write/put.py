@@ -164,7 +164,12 @@ class _Put:
         self.early = _if_fresh(self.early) or self._context.registers.prepare(self._ref)
 
     async def commit_shards(self, bucket: Bucket, received: _Received) -> Version:
-        """Commits a body that is on the drives, or gives it up if the commit fails or is cancelled."""
+        """Commits a body that is on the drives, and gives it up if no record comes to refer to it.
+
+        The body is given up at once if the commit has certainly written nothing, which includes the successful import
+        of a version that the key already has. If a failed or cancelled commit may have written, the body is given up
+        only when it is known to be unreferenced.
+        """
         context = self._context
         (part,) = received.version.parts
         try:

@@ -2,8 +2,9 @@
 
 A drive that turns out to be faulty or full at the first stripe does not fail the PUT. The stripe is still in memory, so
 it is re-encoded for fewer drives. A drive that fails later reduces the redundancy until its shard is repaired. If fewer
-than D shards remain (I4), the body is read back from them and stored again with fewer data shards, or the PUT fails. It
-also fails if a drive fills up later, because that shard could not be repaired.
+shards remain than a commit needs (usually k + 1, see I4), the body is read back from them and stored again with fewer
+data shards. The PUT fails instead if the body is too large for that or of unknown size, or if fewer than k shards or a
+majority remain. It also fails if a drive fills up later, because that shard could not be repaired.
 """
 
 from collections import Counter
@@ -308,11 +309,13 @@ class _Body:
         """Hashes and encodes whole stripes, and queues their blocks. Only the body's last stripe may be shorter."""
         upload = self._upload
         data = lease.buffer[:filled]
+        # A failed attempt may have hashed the first stripes, and the digests must see each byte only once.
         new = data[upload.hashed - self._size :]
         upload.hashed += len(new)
         self._size += filled
         offload = self._context.runtime.offload
         digests = upload.request.digests
+        # The first digest is the slowest, so for a large chunk it runs in a thread of its own, beside the encoding.
         rest = digests[1:] if filled > MEDIUM_WORK else digests
 
         def work() -> list[list[Blob]]:

@@ -132,7 +132,8 @@ class Staging:
     async def confirm(self, *, can_recode: bool) -> None:
         """Waits until all drives have written their first blocks. Until then, the caller can make another attempt.
 
-        If the caller `can_recode` the body from its shards, the write goes on later with as few as k of them.
+        If the caller `can_recode` the body from its shards, the write survives later failures for as long as k
+        shards and a majority of the positions remain, even if that is too few for a commit.
         """
         await self._wait(lambda: self._active <= self._written)
         self._can_restart = False

@@ -74,6 +74,7 @@ def replace_everywhere(
     Raises the refusal of any one position, as `replacing` does.
     """
     step = partial(replacing, new=new.ref, accept_data_loss=accept_data_loss, force=force)
+    # The steps are taken here, because `change_positions` would skip a refused one instead of raising its refusal.
     positions = {target: step(layout, target) for target in find_positions(layout, old)}
     if positions:
         changed = change_positions(

@@ -201,7 +201,11 @@ class GarbageCollector:
     # -- the end of the grace period
 
     async def run(self) -> None:
-        """Removes all garbage that is due, and goes on while bodies are being recoded. Raises DriveError or OSError."""
+        """Removes all garbage that is due, and goes on while bodies are being recoded. Raises DriveError or OSError.
+
+        While the drive or its journal is short of space, it also removes garbage that is not yet due, provided that
+        nobody reads it.
+        """
         await self._collect_due()
         space = self._space
         await self._remove_unread(lambda: space.is_short or space.lacks_journal_space(), _YOUNG_MS)
