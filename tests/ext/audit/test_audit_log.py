@@ -35,9 +35,12 @@ def close(queue):
 
 
 def test_writers_that_share_a_file_rotate_it_without_losing_or_tearing_a_line(tmp_path):
+    in_step = threading.Barrier(4)  # or three writers could finish while the fourth is rotating
+
     def write(first):
         target = AuditFile(tmp_path / "audit", 500, 1000)  # its own descriptor, as in a process
         for number in range(first, 2000, 20):
+            in_step.wait(60)
             target.write(b"".join(map(line, range(number, number + 5))))
         target.close()
 
