@@ -12,7 +12,7 @@ from cluster.base.errors import ClusterError, NotFoundError, StaleBucketError
 from cluster.drives.drive import ANSWERING
 from cluster.engine.rows import listing_pages
 from cluster.engine.rows.register_rows import RegisterRows
-from cluster.healing import settings as healing_settings
+from cluster.healing import scheduler, settings as healing_settings
 from cluster.healing.anti_entropy import full_sync, scan
 from cluster.healing.rebalance import layout_changes, next_steps, rebalancer
 from cluster.healing.repair import completion
@@ -279,8 +279,14 @@ def keeping_stale_rows():
     return edited(Holdings.under, "stale.add(now)", "pass")
 
 
+@contextmanager
 def copying_no_fences():
-    return edited(full_sync._copy_fences, "for_each(page.fences,", "for_each((),")
+    """The periodic copy of fences may come an hour later, but in the simulator it could hide the fault."""
+    with (
+        edited(full_sync._copy_fences, "for_each(page.fences,", "for_each((),"),
+        without(scheduler, "copy_fences"),
+    ):
+        yield
 
 
 def ignoring_moved_shards():
@@ -367,7 +373,7 @@ def test_the_scenario_is_safe(name):
 def test_the_mutant_is_caught(name):
     scenario, mutant, words = MUTANTS[name]
     with mutant():
-        find_violation(scenario, [1], words)
+        find_violation(scenario, [1, 2], words)
 
 
 @pytest.mark.long
