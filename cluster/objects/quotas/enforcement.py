@@ -400,7 +400,7 @@ class Quotas:
         ended_before = tally.ended
         counts = await read_usage(self._registers, buckets)
         # An upload is withdrawn before it is committed, so in this order it cannot count twice.
-        tally.arriving_bytes = await self._unfinished.read_others(bucket.owner, buckets)
+        tally.arriving_bytes = await self._unfinished.read_others(bucket.owner, set(buckets))
         tally.stored = stored_usage(add_counts(counts))
         tally.written -= included
         tally.doubtful = tally.begun - ended_before

@@ -8,7 +8,7 @@ Reports only ever make a write wait. One that is ignored lets a quota be exceede
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator, Set as AbstractSet
 from contextlib import contextmanager, suppress
 
 import attrs
@@ -120,7 +120,7 @@ class UnfinishedUploads:
                     await self._report(upload.account)
                 upload.reported_bytes = 0
 
-    async def read_others(self, owner: str, buckets: Collection[BucketId]) -> int:
+    async def read_others(self, owner: str, buckets: AbstractSet[BucketId]) -> int:
         """Returns the bytes that other processes have reported for some buckets of an account. Raises QuorumError."""
         reports = await self._document(owner).read()
         total = 0
