@@ -4,6 +4,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import QuorumError
+from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.cover import Cover
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import Done, Fence, Reply, StaleEpoch
@@ -19,43 +20,72 @@ async def fence_cover(cover: Cover, fence: Fence, timer: RoundTimer) -> Cover:
     Returns `cover` with reads restricted to the fenced drives. The other drives may still accept such a write, so
     their rows of the bucket prove nothing.
     """
-    done = refused = wanted = 0
-    drives = cover.drives
-    unmet = list(cover.accepts)
-    fence = replace(fence, epoch=cover.epoch)
-    is_outdated = False
+    fencing = _Fencing(cover, replace(fence, epoch=cover.epoch), timer)
+    await fencing.reach_quorums()
+    await fencing.wait_for_stragglers()
+    return cover.restricted_to(fencing.finish().bitmap)
 
-    def count_reply(index: int, reply: Reply) -> bool:
-        nonlocal done, refused, is_outdated, unmet
+
+class _Fencing:
+    """One fence on its way to the drives of a cover. The sets in this class hold indexes into `cover.drives`."""
+
+    def __init__(self, cover: Cover, fence: Fence, timer: RoundTimer) -> None:
+        self._fence = fence
+        self._everyone = PositionSet.first(len(cover.drives))
+        self._fenced = NO_POSITIONS
+        self._refused = NO_POSITIONS  # since they were last asked
+        self._unmet = list(cover.accepts)  # the accept quorums that still lack fenced drives
+        self._waits_for_everyone = False
+        self._has_seen_newer_layout = False
+        self._round = Round(cover.drives, self._on_reply, timer)
+
+    async def reach_quorums(self) -> None:
+        """Asks all drives, and those that refuse again, until every quorum is met or there is no hope of that."""
+        to_ask = self._everyone
+        deadline = trio.current_time() + FENCE_SECONDS
+        while (seconds_left := deadline - trio.current_time()) > 0:
+            for index in to_ask:
+                self._round.ask(index, self._fence)
+            has_timed_out = not await self._round.wait(seconds_left, self._can_still_succeed)
+            if has_timed_out or not self._unmet or self._has_seen_newer_layout:
+                return
+            await trio.sleep(_RETRY_SECONDS)  # an overloaded node refuses at once
+            to_ask = self._refused
+            self._refused = NO_POSITIONS
+            self._round.reopen()
+
+    async def wait_for_stragglers(self) -> None:
+        """Waits briefly for the drives beyond the quorums, so that the caller can read from more of them."""
+        if self._unmet or self._fenced == self._everyone:
+            return
+        self._waits_for_everyone = True
+        self._round.reopen()
+        await self._round.wait(_STRAGGLER_SECONDS)
+
+    def finish(self) -> PositionSet:
+        """Ends the round, and returns the fenced drives. Raises QuorumError if they are too few."""
+        self._round.close()
+        if self._unmet:
+            quorum = self._unmet[0]
+            fenced_members = PositionSet(quorum.members) & self._fenced
+            raise QuorumError(quorum.needed, len(fenced_members), "were fenced")
+        return self._fenced
+
+    def _on_reply(self, index: int, reply: Reply) -> bool:
+        """Counts a reply, and returns whether the wait is over, either by success or because a quorum is lost."""
+        drive = PositionSet.of([index])
         if isinstance(reply, Done):
-            done |= 1 << index
-            unmet = [group for group in unmet if not group.is_met(done)]
-            return not unmet and done.bit_count() >= wanted
-        refused |= 1 << index
-        is_outdated |= isinstance(reply, StaleEpoch) and reply.epoch > cover.epoch
-        return any(group.is_lost(refused) for group in unmet)
+            self._fenced |= drive
+            self._unmet = [group for group in self._unmet if not group.is_met(self._fenced.bitmap)]
+            if self._waits_for_everyone:
+                return self._fenced == self._everyone
+            return not self._unmet
+        self._refused |= drive
+        if isinstance(reply, StaleEpoch) and reply.epoch > self._fence.epoch:
+            self._has_seen_newer_layout = True
+        return any(group.is_lost(self._refused.bitmap) for group in self._unmet)
 
-    def needs_slow_drives() -> bool:
-        return all(group.is_met(done | fencing.expected) for group in unmet)
-
-    fencing = Round(drives, count_reply, timer)
-    to_ask = (1 << len(drives)) - 1
-    until = trio.current_time() + FENCE_SECONDS
-    while (left := until - trio.current_time()) > 0:
-        for index in range(len(drives)):
-            if to_ask >> index & 1:
-                fencing.ask(index, fence)
-        if not await fencing.wait(left, needs_slow_drives) or not unmet or is_outdated:
-            break
-        await trio.sleep(_RETRY_SECONDS)  # an overloaded node refuses at once
-        to_ask = refused
-        refused = 0
-        fencing.reopen()
-    if not unmet and done.bit_count() < len(drives):
-        wanted = len(drives)
-        fencing.reopen()
-        await fencing.wait(_STRAGGLER_SECONDS)
-    fencing.close()
-    if unmet:
-        raise QuorumError(unmet[0].needed, (unmet[0].members & done).bit_count(), "were fenced")
-    return cover.restricted_to(done)
+    def _can_still_succeed(self) -> bool:
+        """Returns whether all quorums would be met if the drives that have not replied yet were fenced, too."""
+        reachable = self._fenced | PositionSet(self._round.expected)
+        return all(group.is_met(reachable.bitmap) for group in self._unmet)
