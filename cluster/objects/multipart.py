@@ -23,12 +23,8 @@ from cluster.objects.model import (
     UploadInfo,
 )
 from cluster.objects.spill.registers import find_register, start_move
-from cluster.objects.write.imported import (
-    commit_version,
-    committed_version,
-    imported_as,
-    insertion_of,
-)
+from cluster.objects.write.commit import commit_version, committed_version
+from cluster.objects.write.imported import imported_as, insertion_of
 from cluster.objects.write.put import put_body
 from cluster.objects.write.refused import give_up_if_unreferenced
 from cluster.register.changes import Cause

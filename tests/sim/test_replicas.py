@@ -33,10 +33,10 @@ MUTANTS = {
     "ranges-overlap": (spill.must_join, "late.order < spill.versions[0].order or ", "", ""),
     "copies-are-listed": (listing._merge, "version.order: version", "id(version): version", "listed twice"),
     "foreign-ids-move-the-clock": (
-        imported.commit_version, "    def revise_insertion",
+        imported.commit_imported, "    def revise_proposal",
         (
             "    registers.clock.advance_past(BALLOT_ZERO.unpack(wanted.order or bytes(16)))\n"
-            "\n    def revise_insertion"
+            "\n    def revise_proposal"
         ), "clock",
     ),
     "the-last-to-arrive-wins": (merging.merge_changes,

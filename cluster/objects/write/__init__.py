@@ -14,9 +14,9 @@ A PUT, or the upload of a part, begins in `put.put_body`:
    round of the commit (PREPARE) is already on its way. If the layout has changed, `moved_shards` makes sure that enough
    shards are on the drives that now hold their positions. If the shards are too few for a commit but still readable,
    `sharded_put` reads the body back from them, and returns to step 2.
-6. `imported.commit_version`, which serves ordinary versions as well as imported ones, adds the version to the key's
-   register with one compare-and-set, which also checks the preconditions. This is the moment at which the object
-   becomes visible. A part is committed to a register of its own instead.
+6. `commit` adds the version to the key's register with one compare-and-set, which also checks the preconditions. This
+   is the moment at which the object becomes visible. A part is committed to a register of its own instead. A version
+   that keeps its id from another store goes on to `imported`, which finds its place among the versions of the key.
 
 If the commit fails, `refused` tells the drives that the shards are garbage, as soon as it is certain that no record
 will refer to them. If the process dies instead, the drives find that out by themselves later.

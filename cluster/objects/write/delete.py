@@ -13,12 +13,8 @@ from cluster.objects.spill.registers import (
     resolve_version,
     start_move,
 )
-from cluster.objects.write.imported import (
-    commit_version,
-    committed_version,
-    imported_as,
-    insertion_of,
-)
+from cluster.objects.write.commit import commit_version, committed_version
+from cluster.objects.write.imported import imported_as, insertion_of
 from cluster.register.changes import Cause
 from cluster.register.mutations import (
     BelowVersionLimit,

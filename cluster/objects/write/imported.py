@@ -1,8 +1,12 @@
-"""Commits new versions, of which those from another cluster are inserted at the position that they have there."""
+"""Inserts a version from another store at the place that it has there, and with the id that it has there.
 
-from collections.abc import Mapping
+Replication and migration write such versions, in any order and possibly more than once. The key may therefore have the
+version already, may remember that it was deleted, or may hold a gap for it. A gap is a version without data, which
+stands for one that the import from MinIO could not read.
+"""
+
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import partial
 
 from msgspec.structs import replace
 
@@ -13,16 +17,14 @@ from cluster.metadata.commit import Revise
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.objects.model import FillGap, Imported
 from cluster.objects.spill.registers import find_foreign, find_spill, finish_move
-from cluster.register.changes import Announcement
 from cluster.register.mutations import (
     CompleteUpload,
     Mutation,
-    Precondition,
     PutVersion,
 )
-from cluster.register.order import Insertion, find_inserted, place_version, was_deleted
+from cluster.register.order import Insertion, find_inserted, was_deleted
 from cluster.register.proposer import Committed
-from cluster.register.records import BodyId, KeyState, Version
+from cluster.register.records import KeyState, Version
 from cluster.register.spill import is_spilled, must_join
 
 _MAX_TRIES = 16  # retries are needed if other requests move versions of the same key
@@ -49,65 +51,70 @@ def insertion_of(imported: Imported | None) -> Insertion | None:
     )
 
 
-async def commit_version(
+async def commit_imported(
     registers: RegisterClient,
     ref: RegisterRef,
     mutation: PutVersion | CompleteUpload,
+    commit: Callable[..., Awaitable[Committed]],
     *,
-    expect: tuple[Precondition, ...],
-    bodies: Mapping[BodyId, bytes] | None = None,
-    early: EarlyPrepare | None = None,
-    revise: Revise | None = None,
-    announce: Announcement | None = None,
-    fill_gap: FillGap | None = None,
+    early: EarlyPrepare | None,
+    revise: Revise | None,
+    fill_gap: FillGap | None,
 ) -> Committed:
-    """Commits a mutation that adds a version, like RegisterClient.commit.
+    """Commits a mutation that has an insertion. `commit` is RegisterClient.commit, with the options of the write.
 
-    If the key already has the version of an insertion, the result reports no write, and describes that version.
-    If it has only a gap for it, the version takes the place of that gap, with the attributes from `fill_gap`.
+    The register takes the version only if its record proves that the key lacks it, and refuses it with MovedError
+    otherwise. In that case all registers of the key are searched, and the next attempt states what the search found.
+
+    If the key already has the version, the result describes it, and reports no write. If the key has a gap for it, the
+    version takes the place of the gap, with the attributes that `fill_gap` returns.
 
     Raises:
-        ReplicaDeletedError: The version must stay deleted.
-        GapKeptError: There is such a gap, but no `fill_gap`, or the version has another time than the gap.
+        ReplicaDeletedError: The version was deleted here, and must stay deleted.
+        GapKeptError: There is a gap, but no `fill_gap`, or the version has another time than the gap.
     """
-    commit = partial(registers.commit, expect=expect, bodies=bodies, announce=announce)
     wanted = mutation.insertion
-    if wanted is None:
-        return await commit(ref, mutation, early=early, revise=revise)
-    placed = mutation
+    assert wanted is not None
+    proposal = mutation
 
-    def revise_insertion() -> Mutation | None:
-        revised = revise and revise()
+    def revise_proposal() -> Mutation | None:
+        """Combines the parts that `revise` has adapted to a new layout with the rest of the current proposal."""
+        revised = None if revise is None else revise()
         if not isinstance(revised, PutVersion):
             return None
-        version = replace(placed.version, parts=revised.version.parts)
-        return replace(revised, version=version, insertion=placed.insertion)
+        version = replace(proposal.version, parts=revised.version.parts)
+        return replace(revised, version=version, insertion=proposal.insertion)
 
     for _ in range(_MAX_TRIES):
         with suppress(MovedError):
-            return await commit(ref, placed, early=early, revise=revise_insertion)
-        early = None
+            return await commit(ref, proposal, early=early, revise=revise_proposal)
+        early = None  # its promises serve only one commit
         ref = ref.validated()
         state = await finish_move(registers, ref)
         insertion, holder = await _search_spills(registers, ref, state, wanted, mutation.version)
-        placed = replace(mutation, insertion=insertion)
-        present = find_inserted(insertion, holder)
-        if present is None:
+        existing = find_inserted(insertion, holder)
+        if existing is None:
             if was_deleted(insertion, state):
                 raise ReplicaDeletedError
-        elif present.is_gap:
-            version = _fill(present, mutation.version, fill_gap)
-            insertion = await _aim_at_gap(registers, ref, state, present)
-            placed = replace(mutation, version=version, insertion=insertion)
+            proposal = replace(mutation, insertion=insertion)
+        elif existing.is_gap:
+            version = _fill(existing, mutation.version, fill_gap)
+            insertion = await _aim_at_gap(registers, ref, state, existing)
+            proposal = replace(mutation, version=version, insertion=insertion)
         else:
-            return Committed(
-                ballot=BALLOT_ZERO,
-                state=holder,
-                base=holder,
-                wrote=False,
-                version_ballot=present.version_ballot,
-            )
+            return _already_stored(existing, holder)
     raise UnavailableError("the versions of the key move faster than one can be inserted")
+
+
+def _already_stored(version: Version, holder: KeyState) -> Committed:
+    """Returns the result of a commit that writes nothing, because the state `holder` has the version."""
+    return Committed(
+        ballot=BALLOT_ZERO,
+        state=holder,
+        base=holder,
+        wrote=False,
+        version_ballot=version.version_ballot,
+    )
 
 
 async def _search_spills(
@@ -117,24 +124,35 @@ async def _search_spills(
     insertion: Insertion,
     version: Version,
 ) -> tuple[Insertion, KeyState]:
-    """Returns the insertion with the result of the search, and the state of the register that may have the version."""
+    """Looks for an imported version among the old versions that have left the key's record, which is `state`.
+
+    Returns:
+        The insertion, with the evidence of the search that the register asks for (`searched` and `joins`), and the
+        state of the only register that can have the version. That is `state` itself unless it is a spill register.
+    """
     if state.spilled is None or find_inserted(insertion, state) is not None:
         return insertion, state
     # Until `changed` advances, the spill registers can only lose versions.
     insertion = replace(insertion, searched=state.spilled.changed)
-    if twin := await find_foreign(registers, ref, state, insertion.foreign_id):
-        return insertion, twin[1]
-    order = insertion.order
-    if is_spilled(order, state) and (found := await find_spill(registers, ref, order)):
-        spill, holder = found
-        if must_join(replace(version, version_id=order), holder):
-            insertion = replace(insertion, joins=spill.row)
+
+    same_id = await find_foreign(registers, ref, state, insertion.foreign_id)
+    if same_id is not None:
+        _, holder = same_id
         return insertion, holder
-    return insertion, state
+
+    if not is_spilled(insertion.order, state):
+        return insertion, state
+    spill = await find_spill(registers, ref, insertion.order)
+    if spill is None:
+        return insertion, state
+    spill_ref, spill_state = spill
+    if must_join(replace(version, version_id=insertion.order), spill_state):
+        insertion = replace(insertion, joins=spill_ref.row)
+    return insertion, spill_state
 
 
 def _fill(gap: Version, version: Version, fill_gap: FillGap | None) -> Version:
-    """Returns the version as it takes the place of a gap. Raises GapKeptError."""
+    """Returns the version that replaces a gap. Raises GapKeptError unless both have the same time, in seconds."""
     if fill_gap is None:
         raise GapKeptError(
             "This version is a gap of the import from MinIO. Only an administrator can fill it, with its data."
@@ -148,7 +166,7 @@ def _fill(gap: Version, version: Version, fill_gap: FillGap | None) -> Version:
 async def _aim_at_gap(
     registers: RegisterClient, ref: RegisterRef, state: KeyState, gap: Version
 ) -> Insertion:
-    """Returns the insertion that gives a version the id and the position of a gap."""
+    """Returns the insertion that gives a version the id and the position of a gap. `state` is the key's record."""
     insertion = Insertion(
         order=gap.order,
         foreign_id=gap.foreign_id,
@@ -166,15 +184,3 @@ async def _aim_at_gap(
     if gap not in spill_state.versions:
         return insertion
     return replace(insertion, searched=state.spilled.changed, joins=spill_ref.row)
-
-
-def committed_version(done: Committed, mutation: PutVersion | CompleteUpload) -> Version:
-    """Returns the version that a commit introduced, rebuilt from the mutation if it has left the record already."""
-    ballot = done.version_ballot
-    assert ballot is not None
-    for version in done.state.versions:
-        if version.version_ballot == ballot:
-            return version
-    return place_version(
-        mutation.version, done.base, ballot, mutation.insertion, named=mutation.named
-    )

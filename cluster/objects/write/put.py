@@ -20,13 +20,9 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import BodySummary, Bucket, PutRequest, Source
 from cluster.objects.sharing.spaces import choose_space
 from cluster.objects.spill.registers import start_move
+from cluster.objects.write.commit import commit_version, committed_version
 from cluster.objects.write.dedup import DeduplicatedBody, share_part
-from cluster.objects.write.imported import (
-    commit_version,
-    committed_version,
-    imported_as,
-    insertion_of,
-)
+from cluster.objects.write.imported import imported_as, insertion_of
 from cluster.objects.write.moved_shards import revise_parts
 from cluster.objects.write.refused import CommitWatch, give_up_body, give_up_if_unreferenced
 from cluster.objects.write.sharded_put import note_commit, store_shards
@@ -57,21 +53,24 @@ async def put_body(
 ) -> Version:
     """Stores a body as a version of a key, or as part `number` of an upload. Raises the errors of Objects.put.
 
-    The client sends its body only once. If the bucket is fenced during the upload, only the commit is therefore
-    retried, in the bucket's new versioning mode.
+    The body is received and stored first, and committed afterwards. The client sends it only once. If the drives refuse
+    the commit because the bucket has changed during the upload (it was "fenced"), only the commit is therefore
+    repeated, with the new settings of the bucket.
     """
     ref = context.key_ref(bucket, key)
     if upload_id is not None:
         ref = replace(ref, row=part_row(bucket.bucket_id, upload_id, number, key))
     with closing(_Put(context, key, ref, request, number, upload_id)) as put:
         if bucket.is_cached and not request.is_repeatable:
+            # The request was authorized by a cached bucket record, and cannot start over once its body is being read.
+            # The drives confirm that record in the first round of the commit, which is therefore sent now.
             put.early = await context.registers.validate(ref)
             bucket = replace(bucket, is_cached=False)
 
         if bucket.quota is None:
             received = await put.receive(bucket, request)
         else:
-            objects = 1 if upload_id is None else 0
+            objects = 1 if upload_id is None else 0  # a part adds bytes, but no object
             async with context.quotas.meter(bucket, request.source, objects=objects) as source:
                 received = await put.receive(bucket, replace(request, source=source))
 
@@ -91,35 +90,34 @@ class _Received(msgspec.Struct, frozen=True):
 
 @attrs.define
 class _Put:
-    """The steps of `put_body`."""
+    """One call of `put_body`, which calls `receive`, and then either `commit_shards` or `commit_inline`."""
 
     _context: StoreContext
     _key: bytes
-    _ref: RegisterRef
+    _ref: RegisterRef  # the register of the key, or that of the part
     _request: PutRequest
-    _number: int
-    _upload_id: UploadId | None
+    _number: int  # of the part, which is 1 for a whole object
+    _upload_id: UploadId | None  # None unless the body is a part
     _watch: CommitWatch = attrs.field(factory=CommitWatch)
     early: EarlyPrepare | None = None  # a PREPARE for the commit that is already on its way
 
     async def receive(self, bucket: Bucket, request: PutRequest) -> _Received:
-        """Receives the body and stores its shards, if it needs any."""
+        """Receives the body, and returns a version for it. A body that is not inline is then durable on the drives."""
         context = self._context
+        # One byte more than the limit shows whether the body is too large to be inline. A copy has no bytes to read.
         head = bytearray(INLINE_LIMIT + 1)
         is_copy = request.same_as is not None
         size = 0 if is_copy else await _fill(request.source, memoryview(head))
-        bodies: dict[BodyId, bytes] = {}
-        body: BodyRef | None = None
-        parts: tuple[Part, ...] = ()
         members = context.registers.members_for(self._ref)
         members.require_free_space()
         # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
-        is_inline = size <= INLINE_LIMIT and (not size or members.takes_bodies)
-        if self._upload_id is not None or not is_inline or is_copy:
-            part, summary = await self._store(bucket, request, head[:size])
-            size = part.size
-            parts = (part,)
-        else:
+        fits_into_record = size == 0 or (size <= INLINE_LIMIT and members.takes_bodies)
+        is_inline = fits_into_record and self._upload_id is None and not is_copy
+
+        bodies: dict[BodyId, bytes] = {}
+        body: BodyRef | None = None
+        parts: tuple[Part, ...] = ()
+        if is_inline:
             data = bytes(memoryview(head)[:size])
             for digest in request.digests:
                 digest.update(data)
@@ -128,6 +126,11 @@ class _Put:
                 body_id = BodyId(context.draw_data_id())
                 bodies[body_id] = data
                 body = BodyRef(id=body_id, size=size, digest=xxhash.xxh3_128_digest(data))
+        else:
+            part, summary = await self._store(bucket, request, head[:size])
+            size = part.size
+            parts = (part,)
+
         version = Version(
             version_id=None,
             delete_marker=False,
@@ -147,46 +150,55 @@ class _Put:
     async def _store(
         self, bucket: Bucket, request: PutRequest, head: bytearray
     ) -> tuple[Part, BodySummary]:
-        """See store_shards. In a bucket that deduplicates, the result is a reference to a shared body."""
+        """Puts the body on the drives, and returns the part that describes it. `head` holds its first bytes.
+
+        The part has new shards of its own, unless the bucket deduplicates. Then it is a reference to a shared body.
+        """
         context = self._context
         ref = self._ref
         number = self._number
-        if request.same_as is None and not (bucket.deduplicates and request.is_shareable):
-            return await store_shards(context, ref, request, head, number, on_closing=self._prepare)
-        self.close()  # its promises would be too old
-        if request.same_as is not None:
+        is_copy = request.same_as is not None
+        is_shared = is_copy or (bucket.deduplicates and request.is_shareable)
+        if not is_shared:
+            return await store_shards(
+                context, ref, request, head, number, on_closing=self._send_prepare
+            )
+        # Sharing takes several commits of other registers, after which the early promises would be too old.
+        self.close()
+        if is_copy:
             return await share_part(context, bucket, ref, request, number)
         space = await choose_space(context, bucket)
         return await DeduplicatedBody(context, bucket, space, ref, number).store(request, head)
 
-    def _prepare(self) -> None:
-        """Collects the promises for the commit while the shards are being synced."""
+    def _send_prepare(self) -> None:
+        """Sends the first round of the commit while the shards are being synced, unless it was sent just before."""
         self.early = _if_fresh(self.early) or self._context.registers.prepare(self._ref)
 
     async def commit_shards(self, bucket: Bucket, received: _Received) -> Version:
-        """Commits a body that is on the drives, and gives it up if no record comes to refer to it.
-
-        The body is given up at once if the commit has certainly written nothing, which includes the successful import
-        of a version that the key already has. If a failed or cancelled commit may have written, the body is given up
-        only when it is known to be unreferenced.
-        """
+        """Commits a body that is on the drives. If no record comes to refer to its shards, they become garbage."""
         context = self._context
         (part,) = received.version.parts
+        commit = partial(self._commit, received)
         try:
             with context.waits:
                 await self._count_part(bucket, received.version)
-                return await context.buckets.retry_after_fence(
-                    bucket, partial(self._commit, received)
-                )
+                version = await context.buckets.retry_after_fence(bucket, commit)
         except BaseException:
             if self._watch.may_have_written:
+                # The outcome is unknown, as after a timeout. The shards must stay until the register has decided it.
                 give_up_if_unreferenced(context, self._ref, part)
-            raise
-        finally:
-            if self._watch.may_have_written:
                 note_commit(context, self._ref, part)
             else:
+                # The commit was refused, or was never sent.
                 give_up_body(context, self._ref, part)
+            raise
+
+        if self._watch.may_have_written:
+            note_commit(context, self._ref, part)
+        else:
+            # The commit succeeded without a write, because it imports a version that the key already has.
+            give_up_body(context, self._ref, part)
+        return version
 
     async def _count_part(self, bucket: Bucket, version: Version) -> None:
         """Counts a part for its upload if the quotas allow it. Raises QuotaExceededError, NotFoundError("upload").
@@ -208,7 +220,10 @@ class _Put:
         self.early = _if_fresh(self.early)
 
     async def commit_inline(self, bucket: Bucket, received: _Received) -> Version:
-        """Commits a body that travels with its record, and therefore waits for admission only now."""
+        """Commits a body that travels with its record.
+
+        This is the first work that it causes for the drives, so it waits here until admission control lets it in.
+        """
         context = self._context
         size = received.version.size
         with context.waits, context.uploads.open_ticket(size) as ticket:
@@ -221,37 +236,47 @@ class _Put:
             return version
 
     async def _commit(self, received: _Received, bucket: Bucket) -> Version:
+        """Makes one attempt to commit the version, with the versioning mode, subscriptions and quota of `bucket`.
+
+        Raises StaleBucketError, and writes nothing, if the drives know of a newer epoch of the bucket.
+        """
         context = self._context
         key = self._key
         version = received.version
         request = self._request
         is_part = self._upload_id is not None
         insertion = insertion_of(received.summary.imported)
+        # A named version gets an id of its own, and is added to the others. An unnamed one replaces the null version.
         named = insertion is not None or (bucket.names_versions and not is_part)
         mutation = PutVersion(version=version, named=named, insertion=insertion)
+        expect = (*request.expect, BelowVersionLimit()) if named else request.expect
         ref = RegisterRef(self._ref.row, bucket.epoch)
-        revise = partial(revise_parts, context, ref.row, mutation, received.layout)
+        revise = None
+        if version.parts:
+            revise = partial(revise_parts, context, ref.row, mutation, received.layout)
 
         async def write() -> Committed:
-            early, self.early = self.early, None  # it is not valid for a retry after a fence
+            early = self.early
+            self.early = None  # it is not valid for a retry after a fence
             with self._watch as watch:
                 done = await commit_version(
                     context.registers,
                     ref,
                     mutation,
-                    expect=(*request.expect, BelowVersionLimit()) if named else request.expect,
+                    expect=expect,
                     bodies=received.bodies,
                     early=early,
-                    revise=revise if version.parts else None,
+                    revise=revise,
                     announce=None if is_part else context.announce(bucket, key, request.cause),
                     fill_gap=received.summary.fill_gap,
                 )
                 return watch.note(done)
 
         if is_part:
-            done = await write()
+            done = await write()  # `_count_part` has checked the quotas
         else:
             done = await context.quotas.commit(bucket, key, mutation, write)
+        # If the record has become too large, its old versions move to a spill register in the background.
         start_move(context, ref.validated(), done)
         return committed_version(done, mutation)
 
@@ -266,10 +291,10 @@ async def _fill(source: Source, buffer: memoryview) -> int:
     """Reads until the buffer is full or the source ends, and returns the number of bytes."""
     filled = 0
     while filled < len(buffer):
-        got = await source.readinto(buffer[filled:])
-        if not got:
+        count = await source.readinto(buffer[filled:])
+        if not count:
             break
-        filled += got
+        filled += count
     return filled
 
 

@@ -7,6 +7,7 @@ data shards. The PUT fails instead if the body is too large for that or of unkno
 majority remain. It also fails if a drive fills up later, because that shard could not be repaired.
 """
 
+import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
@@ -46,6 +47,8 @@ from cluster.register.records import Part
 _OnReceived = Callable[[int, BodySummary], Awaitable[None]] | None
 # A larger body is not read back after the loss of drives, because its client would not wait for the answer so long.
 _MAX_RECODED_BYTES = 128 << 20
+# An attempt raises these errors if too few of its drives remain. One with another target may still succeed.
+_TOO_FEW_DRIVES = (QuorumError, StorageFullError)
 
 
 @attrs.define
@@ -59,8 +62,8 @@ class _Upload:
     ticket: Ticket
     on_closing: Callable[[], None]
     on_received: _OnReceived = None
-    is_read_back: bool = False  # the source is an earlier attempt
-    hashed: int = 0  # bytes, which a later attempt must not hash again
+    is_read_back: bool = False  # the source reads the shards of an earlier attempt
+    hashed_bytes: int = 0  # how much of the body the digests of the request have seen
 
 
 async def store_shards(
@@ -86,27 +89,31 @@ async def store_shards(
     """
     with context.uploads.open_ticket(request.source.size_hint) as ticket:
         upload = _Upload(context, ref, request, number, ticket, on_closing, on_received)
+        # A node that is about to stop waits for the uploads that may still be writing to it.
         notice = context.stop_notices.begin_upload()
         lacks_shards = False
         try:
             part, summary = await _store(upload, head)
             while not _can_commit(context, ref, part):
                 part = await _store_again(upload, part)
-            lacks_shards = part.staged.bit_count() < part.k + part.m
+            lacks_shards = len(PositionSet(part.staged)) < part.k + part.m
             return part, summary
         finally:
             context.stop_notices.end_upload(notice, trio.current_time(), lacks_shards=lacks_shards)
 
 
 def note_commit(context: StoreContext, ref: RegisterRef, part: Part) -> None:
-    """Makes the status count the shards that a part lacks, until their drives have learned of its record (I37)."""
-    if part.shared is None and part.staged.bit_count() < part.k + part.m:
-        staged = PositionSet(part.staged)
-        drives = context.drives_for(ref.row)[: part.k + part.m]
-        lacking = [
-            drive.drive_id for position, drive in enumerate(drives) if position not in staged
-        ]
-        context.write_monitor.note_left_out(lacking)
+    """Reports the drives that lack a shard of a part which may have been committed.
+
+    These drives learn of the record only later. Until then the status would otherwise claim full redundancy (I37).
+    """
+    staged = PositionSet(part.staged)
+    shard_count = part.k + part.m
+    if part.shared is not None or len(staged) >= shard_count:
+        return
+    drives = context.drives_for(ref.row)[:shard_count]
+    lacking = [drive.drive_id for position, drive in enumerate(drives) if position not in staged]
+    context.write_monitor.note_left_out(lacking)
 
 
 def _can_commit(context: StoreContext, ref: RegisterRef, part: Part) -> bool:
@@ -116,11 +123,14 @@ def _can_commit(context: StoreContext, ref: RegisterRef, part: Part) -> bool:
     partition = layout.partition(context.partition_for(ref.row))
     if not layout.admits(partition, code):
         return False
-    return part.staged.bit_count() >= layout.count_needed(partition, code)
+    return len(PositionSet(part.staged)) >= layout.count_needed(partition, code)
 
 
 async def _store_again(upload: _Upload, part: Part) -> Part:
-    """Recodes a body that has lost drives or outlasted a change of the code, so its client need not send it again."""
+    """Reads a body back from the shards of `part`, stores it anew, and gives those shards up.
+
+    This saves a body that has lost drives or outlasted a change of the code, so its client need not send it again.
+    """
     context = upload.context
     ref = upload.ref
     summary = BodySummary(etag=part.etag, attributes=part.attributes)
@@ -128,7 +138,7 @@ async def _store_again(upload: _Upload, part: Part) -> Part:
         async with aclosing(await body_source(context, ref, part)) as source:
             request = PutRequest(source=source, summarize=lambda _: summary)
             again = attrs.evolve(
-                upload, request=request, on_received=None, is_read_back=True, hashed=0
+                upload, request=request, on_received=None, is_read_back=True, hashed_bytes=0
             )
             copy, _ = await _store(again, b"")
     finally:
@@ -137,41 +147,77 @@ async def _store_again(upload: _Upload, part: Part) -> Part:
 
 
 async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySummary]:
-    """Stores a body once. Its first stripes stay in memory, and are tried on one target after another."""
+    """Reads the source of an upload to its end, and returns the part whose shards hold it.
+
+    The first buffer of the body is kept until the drives have taken it. If too few of them do, nothing is lost yet, and
+    the same bytes are encoded again for another target. Later buffers are released as soon as they are written.
+    """
     context = upload.context
-    ref = upload.ref
     request = upload.request
-    layout = context.layout()
-    size = request.source.size_hint
-    partition = context.partition_for(ref.row)
-    choice = TargetChoice(context, partition, size, needs_all_drives=request.needs_all_drives)
+    partition = context.partition_for(upload.ref.row)
+    choice = TargetChoice(
+        context, partition, request.source.size_hint, needs_all_drives=request.needs_all_drives
+    )
     target = choice.first()
     intake = Intake(upload.ticket, request.source, head, context.settings.client_seconds)
-    stripe = target.k * layout.block
-    # A body that fits into a chunk is received in full before any drive is asked, if its client is fast.
-    stripes = -(-size // stripe) if size and size <= layout.chunk else 1
-    first = await intake.receive(stripe, target.code.m * layout.block, stripes)
-    size = first.filled if first.is_last else size
+
+    first = await _receive_first(upload, intake, target)
     try:
-        if not first.is_last:
-            upload.ticket.hold_streams(_count_streams(context, partition))
-        while True:
-            body = _Body(upload, choice, target, _choose_codec(layout, target, upload, size))
-            try:
-                with body.staging:
-                    body.staging.open((size or 0) // target.k + 1)
-                    if first.is_last:
-                        await body.add(first.lease, first.filled)
-                        return await body.finish()
-                    intake.put_back(await body.store_first(first))
-                break
-            except (QuorumError, StorageFullError) as error:
-                target = choice.after_failure(body.staging.failed, error)
+        if first.is_last:
+            return await _store_short_body(upload, choice, target, first)
+        upload.ticket.hold_streams(_count_streams(context, partition))
+        attempt, leftover = await _begin_long_body(upload, choice, target, first)
+        intake.put_back(leftover)
     finally:
         first.lease.release()
-    with body.staging:
-        await body.add_rest(intake)
-        return await body.finish()
+
+    with attempt.staging:
+        await attempt.add_rest(intake)
+        return await attempt.finish()
+
+
+async def _receive_first(upload: _Upload, intake: Intake, target: Target) -> Received:
+    """Receives the first buffer, which is one stripe, or the whole body if that fits into a chunk and arrives fast."""
+    layout = upload.context.layout()
+    size = upload.request.source.size_hint
+    stripe_bytes = target.k * layout.block
+    parity_bytes = target.code.m * layout.block
+    max_stripes = 1
+    if size and size <= layout.chunk:
+        max_stripes = math.ceil(size / stripe_bytes)
+    return await intake.receive(stripe_bytes, parity_bytes, max_stripes)
+
+
+async def _store_short_body(
+    upload: _Upload, choice: TargetChoice, target: Target, body: Received
+) -> tuple[Part, BodySummary]:
+    """Stores a body that is completely in memory. It tries `target` first, and then whatever else `choice` offers."""
+    while True:
+        attempt = _Attempt(upload, choice, target, body.filled)
+        try:
+            with attempt.staging:
+                attempt.open()
+                await attempt.add(body.lease, body.filled)
+                return await attempt.finish()
+        except _TOO_FEW_DRIVES as error:
+            target = choice.after_failure(attempt.staging.failed, error)
+
+
+async def _begin_long_body(
+    upload: _Upload, choice: TargetChoice, target: Target, first: Received
+) -> tuple["_Attempt", bytes]:
+    """Writes the first buffer of a body. It tries `target` first, and then whatever else `choice` offers.
+
+    Returns the attempt whose drives have taken it, and the bytes at the end of the buffer that are not written yet.
+    """
+    while True:
+        attempt = _Attempt(upload, choice, target, upload.request.source.size_hint)
+        try:
+            with attempt.staging:
+                attempt.open()
+                return attempt, await attempt.add_first(first)
+        except _TOO_FEW_DRIVES as error:
+            target = choice.after_failure(attempt.staging.failed, error)
 
 
 def _count_streams(context: StoreContext, partition: PartitionId) -> int:
@@ -184,7 +230,8 @@ def _count_streams(context: StoreContext, partition: PartitionId) -> int:
 def _choose_codec(layout: Layout, target: Target, upload: _Upload, size: int | None) -> str:
     """Returns the name of a new body's codec, which includes its rotation.
 
-    A body of one stripe is not rotated, because its shards are read together with its record (ADR 34).
+    The rotation decides which positions hold the data shards, so that reads are spread over all drives. A body of one
+    stripe is not rotated, because its shards are read together with its record (ADR 34).
     """
     is_small = size is not None and size <= target.k * layout.block
     if is_small or target.k == target.code.n:
@@ -193,20 +240,28 @@ def _choose_codec(layout: Layout, target: Target, upload: _Upload, size: int | N
     return rotate_codec(layout.codec, key, upload.number, target.code.n)
 
 
-def _update(digests: Sequence[Digest], data: memoryview) -> None:
+def _update_digests(digests: Sequence[Digest], data: memoryview) -> None:
     for digest in digests:
         digest.update(data)
 
 
-class _Body:
-    """One attempt to store a body, with one code."""
+class _Attempt:
+    """One attempt to store a body on one target. It cuts the body into stripes, and encodes them for `staging`.
 
-    def __init__(self, upload: _Upload, choice: TargetChoice, target: Target, codec: str) -> None:
+    The caller calls `open`, then either `add` for the whole body or `add_first` and `add_rest`, and finally `finish`.
+    It does so within `with attempt.staging`, which aborts the shards after an error.
+    """
+
+    def __init__(
+        self, upload: _Upload, choice: TargetChoice, target: Target, size: int | None
+    ) -> None:
+        """Prepares the attempt for a body of `size` bytes (None if unknown), and draws a new data id for it."""
         context = upload.context
         ref = upload.ref
         layout = context.layout()
         k = target.k
         n = target.code.n
+        codec = _choose_codec(layout, target, upload, size)
         self._context = context
         self._upload = upload
         self._header = ShardHeader(
@@ -219,24 +274,33 @@ class _Body:
             codec=codec,
         )
         self._codec = codec_for(k, n - k, codec)
-        self._stripe = k * layout.block
-        self._stripes_per_chunk = max(1, layout.chunk // self._stripe)
-        self._digests: list[bytes] = []
-        self._size = 0
+        self._stripe_bytes = k * layout.block
+        self._stripes_per_chunk = max(1, layout.chunk // self._stripe_bytes)
+        self._shard_size_hint = (size or 0) // k + 1
+        self._stripe_digests: list[bytes] = []
+        self._size = 0  # the bytes that were added so far
         self._ref = ref
         self._target = target
         self.staging = Staging(context, upload.ticket, choice, target, self._header)
 
-    async def store_first(self, first: Received) -> bytes:
-        """Writes the first stripes to the drives. Returns the remaining bytes, which do not fill a stripe."""
-        whole = first.filled // self._stripe * self._stripe
-        await self.add(first.lease, whole)
+    def open(self) -> None:
+        """Opens a shard on each drive of the target. Raises as Staging does."""
+        self.staging.open(self._shard_size_hint)
+
+    async def add_first(self, first: Received) -> bytes:
+        """Adds the first buffer, and waits until the drives have written it.
+
+        Returns the bytes at its end that do not fill a stripe. There can be some if the buffer was received for the
+        longer stripes of an earlier attempt.
+        """
+        whole_bytes = first.filled - first.filled % self._stripe_bytes
+        await self.add(first.lease, whole_bytes)
         request = self._upload.request
-        is_short = 0 < (request.source.size_hint or 0) <= _MAX_RECODED_BYTES
-        is_final = self._upload.is_read_back or request.needs_all_drives
+        is_quick_to_read_back = 0 < (request.source.size_hint or 0) <= _MAX_RECODED_BYTES
+        is_last_chance = self._upload.is_read_back or request.needs_all_drives
         with self._context.waits:
-            await self.staging.confirm(can_recode=is_short and not is_final)
-        return bytes(first.lease.buffer[whole : first.filled])
+            await self.staging.confirm(can_recode=is_quick_to_read_back and not is_last_chance)
+        return bytes(first.lease.buffer[whole_bytes : first.filled])
 
     async def add_rest(self, intake: Intake) -> None:
         """Receives and queues everything after the first stripes."""
@@ -244,11 +308,14 @@ class _Body:
         await run_together(partial(self._receive, send, intake), partial(self._add_all, receive))
 
     async def finish(self) -> tuple[Part, BodySummary]:
-        """Makes the shards durable. See Staging.close."""
+        """Has the request verify the body, waits until the shards are durable, and returns the part that they form.
+
+        The part lists only the shards that are on the current drives of their positions. Raises as Staging does.
+        """
         upload = self._upload
         header = self._header
         summary = upload.request.summarize(self._size)
-        digests = b"".join(self._digests)
+        digests = b"".join(self._stripe_digests)
         if upload.on_received is not None:
             await upload.on_received(self._size, summary)
         upload.on_closing()
@@ -271,19 +338,20 @@ class _Body:
             with self._context.waits:
                 staged = await self.staging.close(digests)
             part = replace(part, staged=staged.bitmap)
-            return await follow_moves(self._context, self._ref, part, self._target), summary
+            in_place = await follow_moves(self._context, self._ref, part, self._target)
         except BaseException:
             # The drives that did store their shards would keep them for a day. Another attempt has a new data id.
             give_up_body(self._context, self._ref, part)
             raise
+        return in_place, summary
 
     async def _receive(self, send: "trio.MemorySendChannel[Received]", intake: Intake) -> None:
-        """Receives each chunk while the chunk before it is stored."""
+        """Receives each chunk while the chunk before it is stored. A lease passes to `_add_all` with its chunk."""
         parity = self._header.m * self._header.block
         async with send:
             is_last = False
             while not is_last:
-                chunk = await intake.receive(self._stripe, parity, self._stripes_per_chunk)
+                chunk = await intake.receive(self._stripe_bytes, parity, self._stripes_per_chunk)
                 is_last = chunk.is_last
                 if not chunk.filled:
                     chunk.lease.release()
@@ -298,6 +366,7 @@ class _Body:
                     raise
 
     async def _add_all(self, receive: "trio.MemoryReceiveChannel[Received]") -> None:
+        """Adds the chunks that `_receive` sends, and releases their leases."""
         async with receive:
             async for chunk in receive:
                 try:
@@ -306,30 +375,52 @@ class _Body:
                     chunk.lease.release()
 
     async def add(self, lease: Lease, filled: int) -> None:
-        """Hashes and encodes whole stripes, and queues their blocks. Only the body's last stripe may be shorter."""
+        """Hashes and encodes the next `filled` bytes of the body, which are in `lease`, and queues their blocks.
+
+        The bytes must be whole stripes, unless they end the body. Their amount decides how many threads are worth it.
+        """
         upload = self._upload
         data = lease.buffer[:filled]
         # A failed attempt may have hashed the first stripes, and the digests must see each byte only once.
-        new = data[upload.hashed - self._size :]
-        upload.hashed += len(new)
+        already_hashed = upload.hashed_bytes - self._size
+        unhashed = data[already_hashed:]
+        upload.hashed_bytes += len(unhashed)
         self._size += filled
-        offload = self._context.runtime.offload
+
         digests = upload.request.digests
-        # The first digest is the slowest, so for a large chunk it runs in a thread of its own, beside the encoding.
-        rest = digests[1:] if filled > MEDIUM_WORK else digests
-
-        def work() -> list[list[Blob]]:
-            _update(rest, new)
-            return self._encode(data, lease.beside)
-
-        async def store() -> None:
-            await self.staging.write(work() if filled <= SMALL_WORK else await offload(work), lease)
-
+        hash_and_encode = partial(self._hash_and_encode, data, unhashed, lease.beside)
         with self._context.waits:
-            if filled > MEDIUM_WORK:
-                await run_together(partial(offload, partial(_update, digests[:1], new)), store)
+            if filled <= SMALL_WORK:
+                # Passing the work to a thread would take longer than the work itself.
+                await self.staging.write(hash_and_encode(digests), lease)
+            elif filled <= MEDIUM_WORK:
+                await self._queue_from_thread(partial(hash_and_encode, digests), lease)
             else:
-                await store()
+                # The first digest is the slowest, so it runs in a second thread, beside everything else.
+                hash_slowest = partial(_update_digests, digests[:1], unhashed)
+                do_the_rest = partial(hash_and_encode, digests[1:])
+                await run_together(
+                    partial(self._context.runtime.offload, hash_slowest),
+                    partial(self._queue_from_thread, do_the_rest, lease),
+                )
+
+    async def _queue_from_thread(
+        self, make_blocks: Callable[[], list[list[Blob]]], lease: Lease
+    ) -> None:
+        """Calls `make_blocks` in a worker thread, and queues the blocks, whose memory belongs to `lease`."""
+        blocks = await self._context.runtime.offload(make_blocks)
+        await self.staging.write(blocks, lease)
+
+    def _hash_and_encode(
+        self,
+        data: memoryview,
+        unhashed: memoryview,
+        parity_buffer: memoryview,
+        digests: Sequence[Digest],
+    ) -> list[list[Blob]]:
+        """Passes `unhashed`, which is the end of `data`, to the digests, and returns the blocks of all of `data`."""
+        _update_digests(digests, unhashed)
+        return self._encode(data, parity_buffer)
 
     def _encode(self, data: memoryview, parity_buffer: memoryview) -> list[list[Blob]]:
         """Returns the blocks for each position. Data blocks are views of `data`, except in a short last stripe.
@@ -340,15 +431,18 @@ class _Body:
         k = self._header.k
         codec = self._codec
         blocks: list[list[Blob]] = [[] for _ in range(codec.n)]
-        for start in range(0, len(data), self._stripe):
-            stripe = data[start : start + self._stripe]
-            self._digests.append(stripe_digest(stripe))
+        for start in range(0, len(data), self._stripe_bytes):
+            stripe = data[start : start + self._stripe_bytes]
+            self._stripe_digests.append(stripe_digest(stripe))
             length = block_bytes(len(stripe), k)
-            plain = stripe if len(stripe) == length * k else bytes(stripe).ljust(length * k, b"\0")
-            view = memoryview(plain)
+            # All k blocks of a stripe have the same length, so the last stripe may need zeros at its end.
+            padded: bytes | memoryview = stripe
+            if len(stripe) != length * k:
+                padded = bytes(stripe).ljust(length * k, b"\0")
+            view = memoryview(padded)
             for index, position in enumerate(codec.data_positions):
                 blocks[position].append(view[index * length : (index + 1) * length])
-            for position, parity in zip(codec.parity_positions, codec.parity(plain), strict=True):
+            for position, parity in zip(codec.parity_positions, codec.parity(padded), strict=True):
                 if len(parity_buffer) < length:  # a code for fewer drives has more parity
                     blocks[position].append(parity)
                     continue

@@ -9,7 +9,7 @@ from cluster.engine.index.rows import CheckKind
 from cluster.engine.rows.superseded import SupersededData
 from cluster.metadata.register_client import RegisterClient
 from cluster.objects.spill.registers import change_version, finish_move
-from cluster.objects.write.imported import commit_version, committed_version
+from cluster.objects.write.commit import commit_version, committed_version
 from cluster.register import spill
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind
 from cluster.register.mutations import DeleteVersion, PutVersion
