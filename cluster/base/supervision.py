@@ -70,7 +70,14 @@ async def run_together(*jobs: Callable[[], Awaitable[object]]) -> None:
         error = _first_error(group)
         if error is None:
             raise
+    else:
+        return
+    # Neither the group nor this frame may stay attached to the error. That cycle would keep the buffers in the frames
+    # of its traceback until the next full run of the garbage collector.
+    try:
         raise error from None
+    finally:
+        del error
 
 
 async def run_for_each(
