@@ -3,6 +3,7 @@
 
 import sys
 
-from storectl.__main__ import import_private
+from storectl.__main__ import import_private, yield_memory_to_node
 
+yield_memory_to_node()
 sys.exit(import_private("cli.mc.main").run_mc(sys.argv[1:]))
