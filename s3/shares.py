@@ -35,6 +35,7 @@ MAX_COMPLETIONS = 64
 MAX_DOCUMENT_MEMORY = 32 << 20
 _LEAST_DOCUMENT_MEMORY = 6 << 20  # so that the share of one key holds the largest document
 _AMPLE_BYTES = 512 << 20
+_FULL_BATCH_BYTES = 2 << 30  # holds the largest batch of encryption for every connection
 LARGE_COPIES = 4
 SMALL_COPIES = 16
 COPIES_PER_TIER = 16
@@ -63,6 +64,8 @@ class Shares:
         self.long_parses = fixed_budget(1)
         self.large_copies = fixed_budget(max(1, int(LARGE_COPIES * share)))
         self.small_copies = fixed_budget(max(1, int(SMALL_COPIES * share)))
+        # How many segments an upload collects before a thread encrypts them
+        self.batch_segments = 4 if memory_bytes >= _FULL_BATCH_BYTES else 2
         self.tier_copies = defaultdict[str, FairBudget](lambda: fixed_budget(COPIES_PER_TIER))
 
 

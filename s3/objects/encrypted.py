@@ -49,9 +49,9 @@ from s3.objects.metadata import ENCRYPTION, ObjectMeta, decode, decode_part, enc
 from s3.protocol.messages import Headers
 from s3.request import Context
 
-_BATCH_BYTES = 4 * SEGMENT  # bytes that a thread hashes and encrypts in one step
 _FIRST_BUFFER_BYTES = 8 << 10
 _BUFFER_GROWTH = 8
+_NOTHING = memoryview(b"")
 
 # Adapts the BodySummary of the plaintext, given its size in bytes, to the encrypted object.
 Finish = Callable[[BodySummary, int], BodySummary]
@@ -249,16 +249,19 @@ def _encrypted(context: Context, put: PutRequest, key: bytes, finish: Finish) ->
 
 @attrs.define
 class _EncryptingSource:
-    """A Source that encrypts another. It also updates the digests, since they must cover the plaintext."""
+    """A Source that encrypts another. It also updates the digests, since they must cover the plaintext.
+
+    It works in batches, and holds either the plaintext or the ciphertext of one batch while it waits.
+    """
 
     _context: Context
     _plain: Source
     _digests: Sequence[Digest]
     _key: bytes
     size: int = 0  # of the plaintext so far
-    _buffer: bytearray = attrs.field(factory=lambda: bytearray(_FIRST_BUFFER_BYTES))
+    _buffer: bytearray = attrs.field(factory=bytearray)
     _filled: int = 0
-    _ready: memoryview = attrs.field(factory=lambda: memoryview(b""))
+    _ready: memoryview = _NOTHING
     _ended: bool = False
 
     @property
@@ -266,13 +269,18 @@ class _EncryptingSource:
         hint = self._plain.size_hint
         return None if hint is None else stored_size(hint)
 
+    @property
+    def _batch_bytes(self) -> int:
+        return self._context.shares.batch_segments * SEGMENT
+
     async def readinto(self, buffer: memoryview) -> int:
         """See Source."""
         while not self._ready:
             # After a cancellation, the last batch may still wait for its encryption.
             if self._ended and not self._filled:
                 return 0
-            while self._filled < _BATCH_BYTES and not self._ended:
+            batch_bytes = self._batch_bytes
+            while self._filled < batch_bytes and not self._ended:
                 if self._filled == len(self._buffer):
                     self._grow_buffer()
                 count = await self._plain.readinto(memoryview(self._buffer)[self._filled :])
@@ -287,16 +295,21 @@ class _EncryptingSource:
                 self._ready = self._hash_and_encrypt(plaintext)
             self.size += self._filled
             self._filled = 0
+            self._buffer = bytearray()
         count = min(len(buffer), len(self._ready))
         buffer[:count] = self._ready[:count]
-        self._ready = self._ready[count:]
+        # An empty slice would keep the whole batch alive.
+        self._ready = self._ready[count:] or _NOTHING
         return count
 
     def _grow_buffer(self) -> None:
         """Replaces the full buffer, so that memory is held for bytes that have arrived (ADR 103)."""
-        size = min(_BUFFER_GROWTH * self._filled, _BATCH_BYTES)
+        arrived = self.size + self._filled
+        size = max(_FIRST_BUFFER_BYTES, _BUFFER_GROWTH * arrived)
         # A bytearray cannot grow in place while a memoryview of it exists.
-        self._buffer = self._buffer + bytes(size - self._filled)
+        larger = bytearray(min(size, self._batch_bytes))
+        larger[: self._filled] = self._buffer
+        self._buffer = larger
 
     def _hash_and_encrypt(self, plaintext: memoryview) -> memoryview:
         for digest in self._digests:
