@@ -15,6 +15,7 @@ from typing import TypeVar
 
 import trio
 
+from cluster.base.capacity import memory_share
 from cluster.base.errors import OverloadedError
 from cluster.base.runtime import lacks_thread_or_memory
 from cluster.base.thread_pool import ThreadPool
@@ -73,10 +74,16 @@ def tune_garbage_collector() -> None:
 
     A page of a listing allocates thousands of objects without cycles, and takes a fifth longer with the default
     thresholds. A collection pauses all requests for about a millisecond per thousand objects.
+
+    With little memory, it runs in full soon instead, because libraries leave cycles that hold the buffers of closed
+    connections.
     """
     gc.collect()
     gc.freeze()
-    gc.set_threshold(10_000, 5, 20)
+    if memory_share() < 1:
+        gc.set_threshold(1000, 1, 1)
+    else:
+        gc.set_threshold(10_000, 5, 20)
 
 
 @contextmanager

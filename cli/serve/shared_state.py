@@ -5,7 +5,7 @@ import mmap
 import attrs
 
 from cli.serve.runtime import boot_time_ns
-from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores
+from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores, working_memory_bytes
 from cluster.base.errors import ConfigError
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.objects.write_counts import COUNTER_BYTES
@@ -16,9 +16,7 @@ from s3.http.rate_limits import RateTable
 # Up to this many workers, the storage process is one of them. Beyond that, serving the gateways keeps it busy.
 _FEW_WORKERS = 2
 _WORKER_BYTES = 256 << 20  # memory per worker under load
-_RESIDENT_BYTES = 96 << 20  # of a node at rest, with room for one command
-_CONNECTION_BYTES = 256 << 10  # of the rest of the memory limit for each client connection
-_LEAST_CONNECTIONS = 64
+_CONNECTION_BYTES = 384 << 10  # what a stalled encrypted upload over TLS holds
 _PORT_BYTES = 2
 _BUFFER_SHARE = 1 / 8  # slow uploads can take as much again
 
@@ -32,7 +30,8 @@ class SharedState:
         self.gateways = _count_gateways(workers)
         self.storage_serves = self.gateways < workers
         self.worker_bytes = memory_bytes() // workers
-        self.fitting_connections = fit_connections(memory_bytes())
+        self.fitting_connections = working_memory_bytes() // _CONNECTION_BYTES
+        self.fitting_admin_connections = self.fitting_connections // 4
         self._default_buffer_mib = fit_buffers(self.worker_bytes)
         # All processes share one steady clock, so that a gateway that starts while the wall clock is wrong does not
         # carry the error into ballots.
@@ -84,11 +83,6 @@ def fit_buffers(worker_bytes: int) -> int:
     """Returns the default size in MiB of the buffers of a process that may use so much memory."""
     share_mib = int(worker_bytes * _BUFFER_SHARE) >> 20
     return max(MIN_BUFFERS_MIB, min(share_mib, BUFFERS_MIB))
-
-
-def fit_connections(node_bytes: int) -> int:
-    """Returns the most client connections for a node that may use so much memory."""
-    return max(_LEAST_CONNECTIONS, (node_bytes - _RESIDENT_BYTES) // _CONNECTION_BYTES)
 
 
 def _count_gateways(workers: int) -> int:

@@ -11,6 +11,8 @@ from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from typing import Generic, ParamSpec, TypeVar
 
+from cluster.base.capacity import memory_share
+
 MIB = 1 << 20
 _ENTRY_BYTES = 200  # the cache's own bookkeeping for one entry
 _K = TypeVar("_K", bound=Hashable)
@@ -19,10 +21,13 @@ _P = ParamSpec("_P")
 
 
 class SizedCache(Generic[_K, _V]):
-    """A mapping that evicts its oldest entries when their sizes exceed `budget` bytes. Not thread-safe."""
+    """A mapping that evicts its oldest entries when their sizes exceed `budget` bytes. Not thread-safe.
+
+    The budget is smaller in a process whose memory limit is below 512 MiB.
+    """
 
     def __init__(self, budget: int) -> None:
-        self._budget = budget
+        self._budget = budget * memory_share()
         self._used = 0
         self._values: OrderedDict[_K, _V] = OrderedDict()
         self._sizes: dict[_K, int] = {}

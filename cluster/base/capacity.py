@@ -14,6 +14,9 @@ from cluster.base.errors import ConfigError
 
 _WORKER_BYTES = 2 << 30  # memory per worker, including page cache
 _MAX_DEFAULT_WORKERS = 16  # for the default: one storage process cannot keep more busy
+_RESIDENT_BYTES = 96 << 20  # of a node at rest, with room for one command
+_LEAST_WORKING_BYTES = 16 << 20
+_AMPLE_BYTES = 512 << 20  # the least memory for which the fixed budgets are meant
 _ARGON2_LIMIT_BYTES = 192 << 20  # a busy node, and the 64 MiB of one hash
 _MEMORY_LIMITS = ("memory.max", "memory.high", "memory.limit_in_bytes")
 _ROOT = Path("/")
@@ -25,6 +28,16 @@ def memory_bytes(root: Path = _ROOT) -> int:
     for cgroup in _find_cgroups(root, "memory"):
         total = min([total, *_read_numbers(cgroup, *_MEMORY_LIMITS)])
     return total
+
+
+def working_memory_bytes() -> int:
+    """Returns what the memory limit at the first call leaves for connections, buffers and caches."""
+    return max(_LEAST_WORKING_BYTES, _first_memory_bytes() - _RESIDENT_BYTES)
+
+
+def memory_share() -> float:
+    """Returns the factor for a fixed budget. It is 1 from a limit of 512 MiB on, and 1/13 at 128 MiB."""
+    return min(1.0, working_memory_bytes() / (_AMPLE_BYTES - _RESIDENT_BYTES))
 
 
 def spare_memory_bytes(root: Path = _ROOT) -> float:

@@ -93,7 +93,7 @@ class ObjectStore:
             return None if writes is None else writes.read(layout(), ref.row)
 
         records = RecordCache(registers.read, settings.record_cache_bytes, counters_of)
-        self._buckets = Buckets(registers, runtime, layout, records)
+        self._buckets = Buckets(registers, runtime, layout, records, settings.catalog_bytes)
         buffers = BufferPool(settings.buffer_budget, nursery)
         self.context = StoreContext(
             registers=registers,

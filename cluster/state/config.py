@@ -254,7 +254,7 @@ class Config:
     admin_max_connections: int = _setting(
         "admin.max_connections",
         128,
-        "The maximum number of connections to admin.listen.",
+        "The maximum number of connections to admin.listen. A low memory limit allows fewer.",
         least=1,
     )
     metrics_public: bool = _setting(

@@ -3,6 +3,7 @@
 import msgspec
 
 from cluster.base.errors import (
+    CatalogFullError,
     ClusterError,
     CorruptError,
     CorruptRowError,
@@ -79,7 +80,7 @@ def _translate(error: ClusterError, about: Subject) -> S3Error:
             return S3Error(code, BucketName=about.bucket)
         case ReplicaDeletedError():
             return S3Error("ReplicaDeleted")
-        case TooManyVersionsError() | TooManyUploadsError():
+        case TooManyVersionsError() | TooManyUploadsError() | CatalogFullError():
             return S3Error("InvalidRequest", f"{error}.")
         case QuotaExceededError() | StorageFullError():
             is_quota = isinstance(error, QuotaExceededError)

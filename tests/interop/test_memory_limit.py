@@ -13,6 +13,7 @@ from pathlib import Path
 import httpx2
 import pytest
 
+from storectl.__main__ import STORECTL_COMMAND
 from tests.interop.installed import PROGRAMS
 from tests.support.e2e.client import ask, client_of
 from tests.support.e2e.node import running_node
@@ -46,10 +47,15 @@ def limited_memory(name):
 
 
 @pytest.fixture
-def node():
+def wrapper():
+    with limited_memory(f"storectl-test-{os.getpid()}") as command:
+        yield command
+
+
+@pytest.fixture
+def node(wrapper):
     """A node with the console and the extension of the container image. Files in memory would count as its own."""
     with (
-        limited_memory(f"storectl-test-{os.getpid()}") as wrapper,
         tempfile.TemporaryDirectory(dir="/var/tmp") as directory,
         running_node(
             Path(directory),
@@ -61,6 +67,10 @@ def node():
         ) as started,
     ):
         yield started
+
+
+def with_digest(document):
+    return {"content-md5": base64.b64encode(hashlib.md5(document).digest()).decode()}
 
 
 def test_many_clients_upload_and_download(node):
@@ -87,7 +97,6 @@ def test_the_node_outlives_large_listings_and_documents(node):
     keys = [f"{'&' * 1000}{number}" for number in range(1000)]
     objects = "".join(f"<Object><Key>{'k' * 1000}{number}</Key></Object>" for number in range(1000))
     document = f"<Delete>{objects}</Delete>".encode()
-    digest = {"content-md5": base64.b64encode(hashlib.md5(document).digest()).decode()}
 
     def send(request):
         with client_of(node) as client:
@@ -97,10 +106,57 @@ def test_the_node_outlives_large_listings_and_documents(node):
     with ThreadPoolExecutor(16) as pool:
         assert set(pool.map(send, [("PUT", f"/large/{key}") for key in keys])) == {200}
         listing = "GET", "/large", b"", "versions="
-        deletion = "POST", "/large", document, "delete=", digest
+        deletion = "POST", "/large", document, "delete=", with_digest(document)
         for request in listing, deletion:
             assert set(pool.map(send, [request] * 16)) <= {200, 503}
             assert send(request) == 200
+
+
+def test_the_node_outlives_stalled_encrypted_uploads(node):
+    algorithm = "<SSEAlgorithm>AES256</SSEAlgorithm>"
+    rule = f"<ApplyServerSideEncryptionByDefault>{algorithm}</ApplyServerSideEncryptionByDefault>"
+    document = f"<ServerSideEncryptionConfiguration><Rule>{rule}</Rule></ServerSideEncryptionConfiguration>".encode()
+    with client_of(node) as client:
+        assert client.ask("PUT", "/secret")[0] == 200
+        assert (
+            client.ask("PUT", "/secret", document, "encryption=", with_digest(document))[0] == 200
+        )
+    target = Target(node.endpoint, node.access_key, node.secret_key)
+    for _ in range(3):
+        with contextlib.ExitStack() as held:
+            for number in range(200):
+                head = target.presigned_head("PUT", f"/secret/{number}", 9 * MIB)
+                with contextlib.suppress(OSError):  # the node refuses most of them
+                    held.enter_context(target.begin(head + bytes(500 * KIB), 0.2))
+            time.sleep(2)
+        assert node.process.poll() is None
+
+
+def test_settings_of_buckets_that_would_not_fit_are_refused(node):
+    rules = "".join(
+        f"<Rule><ID>{number}{'i' * 200}</ID><Status>Enabled</Status><Filter><Prefix>{number}{'p' * 600}</Prefix>"
+        "</Filter><Expiration><Days>9</Days></Expiration></Rule>"
+        for number in range(1000)
+    )
+    document = f"<LifecycleConfiguration>{rules}</LifecycleConfiguration>".encode()
+    buckets = [f"/bucket-{number}" for number in range(50)]
+    with client_of(node) as client:
+        assert {client.ask("PUT", bucket)[0] for bucket in buckets} == {200}
+        answers = [
+            client.ask("PUT", bucket, document, "lifecycle=", with_digest(document))
+            for bucket in buckets
+        ]
+        assert client.ask("GET", "/")[0] == 200
+    assert answers[0][0] == 200
+    assert answers[-1][0] == 400
+    assert b"give the node more memory" in answers[-1][2]
+
+
+def test_the_kernel_ends_commands_rather_than_the_node(node, wrapper):
+    command = [*wrapper, *STORECTL_COMMAND, "status", "--state", node.state]
+    commands = [subprocess.Popen(command, stdout=subprocess.DEVNULL) for _ in range(5)]
+    assert 0 in [started.wait(60) for started in commands]
+    assert node.process.poll() is None
 
 
 def test_what_needs_argon2_is_refused_with_the_way_out(node, tmp_path):

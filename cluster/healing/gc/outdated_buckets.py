@@ -26,7 +26,7 @@ from cluster.objects.buckets.records import (
     read_bucket,
     read_era,
     record_ref,
-    recorded_names,
+    scan_buckets,
     write_bucket,
 )
 from cluster.register.eras import EVERY_BUCKET, next_bucket_epoch, pack_bucket_epoch
@@ -77,7 +77,7 @@ async def catch_up_with_fences(registers: RegisterClient) -> None:
                 await write_bucket(registers, name, current, unchanged)
 
     await retry_while_unavailable(raise_era)
-    names = await retry_while_unavailable(partial(recorded_names, registers)) if epochs else []
+    names = await retry_while_unavailable(partial(scan_buckets, registers)) if epochs else []
     steps = [partial(catch_up, name) for name, _ in names]
     await run_for_each(steps, retry_while_unavailable, _AT_ONCE)
 

@@ -12,6 +12,7 @@ until the mark is removed.
 """
 
 import contextlib
+import math
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
@@ -46,18 +47,19 @@ from cluster.objects.buckets.records import (
     read_bucket,
     read_era,
     record_ref,
-    recorded_names,
+    scan_buckets,
     write_bucket,
 )
+from cluster.objects.buckets.size_limit import BUCKET_BYTES, CatalogLimit
 from cluster.objects.model import Bucket, Quota, Sharing, Versioning
 from cluster.objects.record_cache import RecordCache
 from cluster.register.changes import Resubscribe
 from cluster.register.eras import any_revision, next_bucket_epoch, pack_bucket_epoch
 from cluster.register.messages import Fence
 from cluster.register.mutations import Absent, HeadIs
+from cluster.register.records import VersionOutline
 
 _CACHE_BYTES = 64 * MIB
-_BUCKET_BYTES = 1000  # approximate size of a cached bucket, without its attributes
 MAX_FENCES = 8  # how many consecutive fences one operation retries past
 BUCKETS_AT_ONCE = 32  # are read or changed concurrently by an operation on many
 _MAX_TRIES = 8
@@ -87,12 +89,15 @@ class Buckets:
         runtime: Runtime,
         layout: Callable[[], Layout],
         records: RecordCache | None = None,
+        most_bytes: float = math.inf,
     ) -> None:
+        """`most_bytes` limits the total size of all buckets' records; see CatalogLimit."""
         self._registers = registers
         self._runtime = runtime
         self._layout = layout
         self._records = records or RecordCache(registers.read)
         self._deletions = Deletions(registers)
+        self._size_limit = CatalogLimit(registers, most_bytes)
         self._known: SizedCache[str, _KnownBucket] = SizedCache(_CACHE_BYTES)  # by name
         self._observers: list[Callable[[Bucket], None]] = []
         self._era = 0  # an era that began before any later read of a record
@@ -127,7 +132,8 @@ class Buckets:
         quota: Quota | None = None,
         creator: str = "",
     ) -> Bucket:
-        """Creates a bucket. Raises ExistsError or UnavailableError."""
+        """Creates a bucket. Raises ExistsError, CatalogFullError or UnavailableError."""
+        await self._size_limit.admit(BUCKET_BYTES + len(attributes))
         record = BucketRecord(
             BucketId(self._runtime.rng.randbytes(16)),
             1,
@@ -184,7 +190,7 @@ class Buckets:
                     layout_epoch,
                     trio.current_time(),
                 )
-                self._known.put(name, known, _BUCKET_BYTES + len(bucket.attributes))
+                self._known.put(name, known, BUCKET_BYTES + len(bucket.attributes))
                 for observer in self._observers:
                     observer(bucket)
                 return bucket
@@ -245,17 +251,17 @@ class Buckets:
         """See Objects.list_buckets. Records that are not cached are read concurrently."""
         buckets: dict[str, Bucket] = {}
 
-        async def find(item: tuple[str, Ballot]) -> None:
-            name, version_ballot = item
+        async def find(scanned: tuple[str, VersionOutline]) -> None:
+            name, version = scanned
             known = self._known.get(name)
-            if known is not None and known.version_ballot == version_ballot:
+            if known is not None and known.version_ballot == version.version_ballot:
                 buckets[name] = known.bucket
                 return
             with contextlib.suppress(NotFoundError):
                 buckets[name] = await self.get(name)
 
         while wanted := limit - len(buckets):  # some may have been deleted since the scan
-            names = await recorded_names(self._registers, prefix=prefix, after=after, limit=wanted)
+            names = await scan_buckets(self._registers, prefix=prefix, after=after, limit=wanted)
             await run_for_each(names, find, BUCKETS_AT_ONCE)
             if len(names) < wanted:
                 break
@@ -333,6 +339,7 @@ class Buckets:
             changed = change(marked)
             if changed == marked:
                 return record, era
+            await self._size_limit.admit(len(changed.attributes) - len(record.attributes))
             changed = replace(changed, changing=False)
             with contextlib.suppress(PreconditionError):  # another request has changed the record
                 if marked is not record:

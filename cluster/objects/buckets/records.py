@@ -14,7 +14,7 @@ from cluster.objects.model import Quota, Sharing, Versioning
 from cluster.register.changes import Subscription
 from cluster.register.keys import end_of, system_row
 from cluster.register.mutations import Absent, HeadIs
-from cluster.register.records import decode_outline
+from cluster.register.records import VersionOutline, decode_outline
 
 _PREFIX = b"bucket/"
 _ERA = b"bucket-era"  # holds the era as a decimal number; see cluster.register.eras
@@ -84,29 +84,29 @@ async def recorded_buckets(registers: RegisterClient) -> set[BucketId]:
     record is written before its first fence and its id is never reused.
     """
     ids: set[BucketId] = set()
-    for name, _ in await recorded_names(registers):
+    for name, _ in await scan_buckets(registers):
         document = await registers.read_document(_PREFIX + name.encode())
         if document is not None:
             ids.add(decode_bucket(document[0]).bucket_id)
     return ids
 
 
-async def recorded_names(
+async def scan_buckets(
     registers: RegisterClient, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
-) -> list[tuple[str, Ballot]]:
-    """Lists the names of buckets, each with its record's version ballot.
+) -> list[tuple[str, VersionOutline]]:
+    """Lists the names of buckets, each with the version ballot and the size of its record.
 
     See Objects.list_buckets for the arguments. The names come from a scan of the system registers. Raises QuorumError.
     """
     low = system_row(_PREFIX)
     first, last = (low + text.encode(errors="surrogatepass") for text in (prefix, after))
-    names: list[tuple[str, Ballot]] = []
+    names: list[tuple[str, VersionOutline]] = []
     cursor: RowKey | None = RowKey(max(first, last + b"\0"))
     while cursor is not None and len(names) < limit:
         span = Span(start=cursor, stop=end_of(first), bucket_epoch=0)
         scanned, cursor = await Scanner(registers).scan(span, min(limit - len(names), 1000))
         names += [
-            (record.row[len(low) :].decode(), decode_outline(record.encoded)[0].version_ballot)
+            (record.row[len(low) :].decode(), decode_outline(record.encoded)[0])
             for record in scanned
         ]
     return names

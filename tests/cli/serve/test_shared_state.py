@@ -2,7 +2,7 @@
 
 import pytest
 
-from cli.serve.shared_state import fit_buffers, fit_connections
+from cli.serve.shared_state import fit_buffers
 
 
 @pytest.mark.parametrize(
@@ -10,8 +10,3 @@ from cli.serve.shared_state import fit_buffers, fit_connections
 )
 def test_the_buffers_take_an_eighth_within_bounds(memory_mib, buffer_mib):
     assert fit_buffers(memory_mib << 20) == buffer_mib
-
-
-@pytest.mark.parametrize(("memory_mib", "connections"), [(64, 64), (128, 128), (1120, 4096)])
-def test_connections_get_what_the_node_itself_leaves(memory_mib, connections):
-    assert fit_connections(memory_mib << 20) == connections

@@ -1,9 +1,13 @@
 """Work on some buckets does not grow with the number of the others, and work on all of them is concurrent."""
 
+import attrs
+import pytest
 import trio
 
+from cluster.base.errors import CatalogFullError
 from cluster.objects.model import Quota
 from tests.cluster.objects.two_nodes import with_two_nodes
+from tests.support.objects.local_store import PATIENT, open_store
 
 NAMES = [f"{letter}{number}" for letter in "abcd" for number in range(10)]
 
@@ -58,3 +62,20 @@ async def test_the_daily_review_does_not_read_the_ledger_for_each_bucket(one, tw
     for bucket in buckets:
         await two.review_quota(bucket)
     assert len(reads.rows) < 5
+
+
+async def test_buckets_and_their_settings_grow_only_as_far_as_the_memory_allows(tmp_path):
+    settings = attrs.evolve(PATIENT, catalog_bytes=1 << 20)
+    large = bytes(300_000)
+    async with open_store(tmp_path, settings=settings) as local:
+        store = local.store
+        first, *_ = [await store.create_bucket(name, "root", large) for name in NAMES[:3]]
+        with pytest.raises(CatalogFullError, match=r"1 MiB .* more memory"):
+            await store.create_bucket("more", "root", large)
+        small = await store.create_bucket("small", "root", b"")
+        with pytest.raises(CatalogFullError):
+            await store.change_bucket(small, lambda _: large)
+        assert (await store.get_bucket("small")).attributes == b""
+
+        await store.change_bucket(first, lambda _: b"")
+        assert (await store.change_bucket(small, lambda _: large)).attributes == large
