@@ -31,6 +31,7 @@ async def describe_queues(core: Core, drives: Sequence[DriveStatus]) -> QueueRep
 
 
 async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
+    """Measures the queues, and lists those that are large, old or have overflowed lately, the worst first."""
     limit = core.feed.limit(drives)
     now_ms = core.runtime.wall_ms()
     sizes = await measure_queues(core.registers)
@@ -61,27 +62,33 @@ async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
 async def _list_queues(
     core: Core, sizes: Mapping[str, QueueSize], overflows: Mapping[str, Overflow], now_ms: int
 ) -> list[QueueInfo]:
+    """Describes the queue of each subscriber that appears in `sizes` or `overflows`.
+
+    The owner of a queue is the extension that has subscribed. It supplies the name that operators know.
+    """
     by_owner = defaultdict[QueueOwner | None, list[str]](list)
-    for name in {**sizes, **overflows}:
-        by_owner[core.feed.find_owner(name)].append(name)
+    for subscriber in {**sizes, **overflows}:
+        by_owner[core.feed.find_owner(subscriber)].append(subscriber)
     listed = []
     for owner, subscribers in by_owner.items():
-        names = {} if owner is None else await owner.describe(subscribers)
+        display_names = {} if owner is None else await owner.describe(subscribers)
         for subscriber in subscribers:
             size = sizes.get(subscriber)
             overflow = overflows.get(subscriber, Overflow())
             dropped = 0 if owner is not None and owner.is_lossless else overflow.changes
-            if size is not None or (dropped and subscriber in names):
-                listed.append(
-                    QueueInfo(
-                        name=names.get(subscriber, subscriber),
-                        changes=size.changes if size else 0,
-                        bytes=size.bytes if size else 0,
-                        oldest_seconds=max(0, now_ms - size.oldest_ms) / 1000 if size else 0,
-                        dropped=dropped,
-                        advice=owner.advice if owner else "",
-                    )
+            has_loss_to_report = dropped and subscriber in display_names
+            if size is None and not has_loss_to_report:
+                continue
+            listed.append(
+                QueueInfo(
+                    name=display_names.get(subscriber, subscriber),
+                    changes=size.changes if size else 0,
+                    bytes=size.bytes if size else 0,
+                    oldest_seconds=max(0, now_ms - size.oldest_ms) / 1000 if size else 0,
+                    dropped=dropped,
+                    advice=owner.advice if owner else "",
                 )
+            )
     return listed
 
 

@@ -9,6 +9,7 @@ from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, FULL
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.removal import FULL_FRACTION
+from cluster.layout.document import Layout
 from cluster.layout.partitions import Code
 from cluster.topology.changes.code import begin_code_change, has_extra_positions
 from cluster.topology.index_disks import becomes_dependent
@@ -29,7 +30,9 @@ _FORCE = "To accept that, repeat the request with --force."
 
 
 def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
-    """Runs the planner, which takes seconds in a large store. New drives count.
+    """Returns the space and the fault tolerance before, during and after a change of the code to `target`.
+
+    It runs the planner, which takes seconds in a large store. Drives that are not in the layout yet count as well.
 
     Raises:
         ConfigError: The store has this code, or lacks drives or space for it. Or, without `force`, it survives the loss
@@ -42,46 +45,47 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     before = weakest_assignment(inventory.layout)
     begun = begin_code_change(layout, target)
     try:
-        # A narrower code first fills the drives of the first positions, and is spread over the others only afterwards.
+        # During the change, the partitions have the positions of the wider of the two codes.
         wide = plan_assignment(begun)
+        # A narrower code first fills the drives of the first positions, and is spread over the others only afterwards.
         on_the_way = with_target_code(begun, wide)
         after = assign(disks, on_the_way)
     except ShortageError as error:
         raise ConfigError(f"{refusal} {error}") from error
+
     # Going back must always be possible, because it is the way out of a change that has filled a drive.
     is_reversal = layout.code_change is not None and target in layout.code_change.former
     outage = _describe_outage(inventory, disks, wide)
     lack = outage or _describe_lack(inventory, disks, on_the_way, after)
     if lack and not is_reversal:
         raise ConfigError(f"{refusal} {lack}")
-    now = tolerates(as_repaired(layout))
-    then = judge_plan(inventory, layout, after)
-    meanwhile = judge_plan(inventory, layout, on_the_way)
+
+    tolerance_now = tolerates(as_repaired(layout))
+    tolerance_after = judge_plan(inventory, layout, after)
+    tolerance_meanwhile = judge_plan(inventory, layout, on_the_way)
     if has_extra_positions(begun):  # the planned moves may not be made before the recoding
-        meanwhile = weakest(meanwhile, judge_target_code(begun))
-    loss = _describe_loss(disks, after, now, then) or _describe_dip(now, meanwhile, then)
-    if not loss and layout.index_disks:
-        stages = (expect_layout(layout, assignment) for assignment in (on_the_way, after))
-        if any(becomes_dependent(layout, stage) for stage in stages):
-            loss = (
-                "With it, or on the way there, the store would not survive the loss of one disk with indexes: first "
-                "move some of them with `storectl drive move-index`."
-            )
-    if loss and not force:
-        raise ConfigError(f"{refusal} {loss} {_FORCE}")
+        tolerance_meanwhile = weakest(tolerance_meanwhile, judge_target_code(begun))
+    risk = (
+        _describe_loss(disks, after, tolerance_now, tolerance_after)
+        or _describe_dip(tolerance_now, tolerance_meanwhile, tolerance_after)
+        or _describe_index_dependence(layout, (on_the_way, after))
+    )
+    if risk and not force:
+        raise ConfigError(f"{refusal} {risk} {_FORCE}")
+
     return CodePlan(
         code_before=str(Code(before.k, before.m)),
         code=str(target),
         before=describe_present(inventory),
-        on_the_way=describe_outlook(layout, disks, on_the_way, meanwhile),
-        after=describe_outlook(layout, disks, after, then),
+        on_the_way=describe_outlook(layout, disks, on_the_way, tolerance_meanwhile),
+        after=describe_outlook(layout, disks, after, tolerance_after),
         rewritten_bytes=inventory.object_bytes,
         new_drives=len(layout.drives) - len(inventory.layout.drives),
     )
 
 
 def _describe_outage(inventory: Inventory, disks: Sequence[Disk], wide: Assignment) -> str | None:
-    """Says that too few drives are in service. Until a change has ended, it needs those of the wider code."""
+    """Returns a refusal if fewer drives are in service than the wider code has shards, which the change needs."""
     needed = wide.n
     serving = sum(inventory.state_of(DriveId(disk.id)) in ANSWERING for disk in disks)
     if serving >= needed:
@@ -98,7 +102,7 @@ def _describe_lack(
     on_the_way: Assignment,
     after: Assignment,
 ) -> str | None:
-    """Says which space is lacking, at the end or before."""
+    """Returns a refusal if the store lacks space, either after the change or on the way there."""
     target = Code(after.k, after.m)
     needed = round(_count_user_bytes(inventory, target) / FULL_FRACTION)
     if lack := forecast.shortage(disks, after, needed, None):
@@ -121,9 +125,10 @@ def _count_user_bytes(inventory: Inventory, target: Code) -> float:
     layout = inventory.layout
     total = 0.0
     for partition in layout.partitions:
-        size = inventory.object_bytes / len(layout.partitions)
-        records = inventory.position_bytes(partition) - size / layout.k
-        total += size + max(0.0, records) * target.k
+        object_bytes = inventory.object_bytes / len(layout.partitions)
+        # What a position stores beyond its shards is taken to be records.
+        record_bytes = inventory.position_bytes(partition) - object_bytes / layout.k
+        total += object_bytes + max(0.0, record_bytes) * target.k
     return total
 
 
@@ -155,3 +160,15 @@ def _describe_dip(now: Tolerance, meanwhile: Tolerance, then: Tolerance) -> str 
                 f"of {lost}."
             )
     return None
+
+
+def _describe_index_dependence(layout: Layout, stages: Sequence[Assignment]) -> str | None:
+    """Returns a refusal if, at one of these stages, the store would come to depend on one disk with indexes."""
+    if not layout.index_disks:
+        return None
+    if not any(becomes_dependent(layout, expect_layout(layout, stage)) for stage in stages):
+        return None
+    return (
+        "With it, or on the way there, the store would not survive the loss of one disk with indexes: first "
+        "move some of them with `storectl drive move-index`."
+    )

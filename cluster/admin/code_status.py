@@ -1,4 +1,4 @@
-"""Describes a change of the erasure code that is in progress, or advises entry, for the status of the cluster."""
+"""Describes a change of the erasure code that is in progress, or advises one, for the status of the cluster."""
 
 from collections.abc import Sequence
 from functools import lru_cache, partial
@@ -24,7 +24,10 @@ STUCK_OBJECTS = (
 def describe_code_change(
     core: Core, drives: Sequence[DriveStatus], measured: RecodingProgress
 ) -> CodeChangeInfo | None:
-    """Returns None unless the code is changing."""
+    """Returns the progress of the change of the code, or None if there is none.
+
+    `measured` is the last stored measurement. It is ignored if it belongs to an earlier change.
+    """
     layout = core.layout
     if (change := layout.code_change) is None:
         return None
@@ -49,14 +52,16 @@ def describe_code_change(
     )
 
 
-def _find_states(layout: Layout, drives: Sequence[DriveStatus]) -> list[DriveState]:
+def _list_holder_states(layout: Layout, drives: Sequence[DriveStatus]) -> list[DriveState]:
+    """Returns the states of the drives that hold a position."""
     placed = {ref.drive for ref in layout.holders}
     return [status.state for status in drives if status.drive in placed]
 
 
 def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: RecodingProgress) -> str:
+    """Returns why the change of the code cannot advance, or an empty string."""
     layout = core.layout
-    states = _find_states(core.layout, drives)
+    states = _list_holder_states(core.layout, drives)
     if core.rebalancer.is_paused:
         return "background work is paused"
     if layout.is_gc_paused:
@@ -78,17 +83,18 @@ async def find_code_advice(core: Core, drives: Sequence[DriveStatus]) -> CodeAdv
     layout = core.layout
     if layout.code_change is not None or not layout.drives:
         return None
-    if any(state not in STAGING for state in _find_states(layout, drives)):
+    if any(state not in STAGING for state in _list_holder_states(layout, drives)):
         return None  # the change could only wait
-    size = median_low(entry.capacity for entry in layout.drives)
-    new = [
-        DriveEntry(ref.drive, ref.node, size)
+    # A drive that is not in the layout has not been measured, so it is assumed to have a typical size.
+    typical_capacity = median_low(entry.capacity for entry in layout.drives)
+    unlisted = [
+        DriveEntry(ref.drive, ref.node, typical_capacity)
         for ref in core.rebalancer.known_drives()
         if ref.drive not in layout.entries and _is_active(layout, ref.node)
     ]
     serving = [
         entry
-        for entry in (*usable_drives(layout), *new)
+        for entry in (*usable_drives(layout), *unlisted)
         if core.layout_drives.drive(entry.ref).state in ANSWERING
     ]
     disks = tuple(disks_of(layout, serving))
@@ -101,6 +107,7 @@ def _is_active(layout: Layout, node: int) -> bool:
 
 @lru_cache(maxsize=1)
 def _advise(disks: tuple[Disk, ...], code: Code) -> CodeAdvice | None:
+    """Runs the planner to find a better code. The result is cached, because every status asks for it."""
     ratings = advise_code(disks, code.k, code.m)
     if ratings is None:
         return None
@@ -109,6 +116,7 @@ def _advise(disks: tuple[Disk, ...], code: Code) -> CodeAdvice | None:
 
 
 def _describe_benefit(now: Rating, better: Rating) -> str:
+    """Returns what the better code gains, as a phrase that completes "the store would"."""
     benefits = []
     parity = better.m
     if better.safety.survives_a_machine > now.safety.survives_a_machine:

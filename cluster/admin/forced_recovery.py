@@ -19,7 +19,7 @@ from cluster.topology.changes.forced_recovery import ForcedRecovery, Survivors, 
 
 
 async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, DriveStatus]]:
-    """Asks all drives for their status, and plans the recovery. Changes nothing.
+    """Asks all drives for their status, and returns the plan of the recovery with those statuses. Changes nothing.
 
     Raises ConfigError on a node that was excluded, and what `plan_recovery` raises.
     """

@@ -146,6 +146,7 @@ def _warn_of_background_work(node: Node, drives: Sequence[DriveStatus]) -> list[
 
 
 def _warn_of_backups(node: Node) -> Iterator[str]:
+    """Yields a warning if the store runs from a restored copy, or if a copy of its files would be no backup."""
     if node.restored_copy is not None:
         yield node.restored_copy.message
     if problem := find_journal_problem(node.slots):
@@ -184,8 +185,8 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
     names = node_names(core.layout.nodes)
     notices = core.store.context.stop_notices
     members = [entry for entry in core.layout.nodes if entry.node not in core.layout.excluded]
-    sizes = Counter(entry.machine for entry in members if entry.machine)
-    silent = Counter(
+    nodes_per_machine = Counter(entry.machine for entry in members if entry.machine)
+    silent_per_machine = Counter(
         entry.machine
         for entry in members
         if not core.is_up(entry.node) and not _is_refusing(core.peers.node(entry.node))
@@ -207,10 +208,10 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
             )
         elif _is_refusing(peer := core.peers.node(member)):
             yield peer.reason
-        elif silent[machine] == sizes[machine] > 1:
+        elif silent_per_machine[machine] == nodes_per_machine[machine] > 1:
             yield (
-                f"all {sizes[machine]} nodes of machine {machine} are down. Check its power and its network; its "
-                "drives then return to service automatically. Only if it is permanently lost, run "
+                f"all {nodes_per_machine[machine]} nodes of machine {machine} are down. Check its power and its "
+                "network; its drives then return to service automatically. Only if it is permanently lost, run "
                 f"`storectl node retire {machine}`"
             )
         else:
@@ -247,16 +248,18 @@ def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
     may_have_failed = False
     for drive in drives:
         host = hosts.get(drive.drive, core.me)
-        is_placed = drive.drive in placed
+        has_position = drive.drive in placed
         if not drive.reason or not core.is_up(host):
             continue
-        if not is_placed and _is_idle(core.layout, drive):
+        if not has_position and _is_idle(core.layout, drive):
             continue
         line = drive.reason if drive.path in drive.reason else f"{drive.path}: {drive.reason}"
-        if not is_placed and _is_marked_failed(core.layout, drive):
+        if not has_position and _is_marked_failed(core.layout, drive):
             line += ". The other drives have taken its place: `storectl drive replace` or `storectl drive retire` it"
-        yield line if host == core.me or names[host] in line else f"{names[host]}: {line}"
-        if is_placed and drive.state in {DriveState.FAULTY, DriveState.MISSING}:
+        if host != core.me and names[host] not in line:
+            line = f"{names[host]}: {line}"
+        yield line
+        if has_position and drive.state in {DriveState.FAULTY, DriveState.MISSING}:
             may_have_failed = True
     if may_have_failed:
         yield "if a disk has failed permanently, mount an empty one at its path and run `storectl drive replace`"

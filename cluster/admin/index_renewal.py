@@ -15,6 +15,7 @@ import trio
 from cluster.admin.replacement import plan_replacement, start_replacement
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
+from cluster.layout.position_set import PositionSet
 from cluster.metadata.members import Members
 from cluster.node.running import Node
 from cluster.topology.changes.positions import find_positions
@@ -49,6 +50,10 @@ class IndexRenewal:
                     await self._renew(drive, path)
 
     async def _renew(self, drive: DriveId, path: str) -> None:
+        """Makes a new drive of the directory `path`, unless the damaged index may still be needed.
+
+        Raises ClusterError if the replacement is not possible now.
+        """
         planned = await plan_replacement(self._node, drive.hex(), path)
         # An unused drive in this directory is left from a renewal that could not change the layout.
         if not planned.renews_index and planned.unused is None:
@@ -60,8 +65,8 @@ class IndexRenewal:
         damaged = {
             status.drive for status in await self._node.core.drive_statuses() if status.lost_ranges
         }
-        is_lost = any(_lacks_quorum(partition, damaged) for partition in members)
-        if is_lost or self._node.layout.takes_back(drive):
+        lacks_quorum = any(_lacks_quorum(partition, damaged) for partition in members)
+        if lacks_quorum or self._node.layout.takes_back(drive):
             return  # its index may have the last copy of some rows, which a forced recovery needs
         new = await start_replacement(self._node, planned)
         self._renewed[path] = trio.current_time()
@@ -69,7 +74,9 @@ class IndexRenewal:
 
 
 def _lacks_quorum(members: Members, damaged: Container[DriveId]) -> bool:
-    bitmap = sum(
-        1 << number for number, drive in enumerate(members.drives) if drive.drive_id in damaged
+    """Returns whether a partition has no read quorum without the `damaged` drives and those that cannot vote now."""
+    damaged_members = PositionSet.of(
+        number for number, drive in enumerate(members.drives) if drive.drive_id in damaged
     )
-    return members.electorate.read.is_lost(members.unable() | bitmap)
+    unusable = PositionSet(members.unable()) | damaged_members
+    return members.electorate.read.is_lost(unusable.bitmap)

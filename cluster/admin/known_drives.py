@@ -55,36 +55,43 @@ async def known_drives(node: Node) -> list[KnownDrive]:
     layout = node.layout
     statuses = _by_ref(node, layout, await core.drive_statuses())
     listed = set(statuses)
-
-    def find_others() -> set[DriveRef]:
-        free = core.layout_drives.free_drives()
-        dropped = core.layout_drives.find_dropped()
-        refs = {DriveRef(drive, peer) for peer in free.keys() - {core.me} for drive in free[peer]}
-        current = node.layout.entries.keys() - core.layout_drives.find_departed()
-        kept = (
-            *layout.all_drives(),
-            *(entry.ref for entry in layout.drives if entry.drive in current),
-        )
-        return refs | {ref for ref in kept if ref.drive not in dropped}
-
-    others = list(find_others() - listed)
+    others = list(_find_existing(node, layout) - listed)
     answers = await ask_statuses([core.layout_drives.drive(ref) for ref in others])
     statuses.update(zip(others, answers, strict=True))
     # Meanwhile, a peer may have reported that it has removed a drive, or a new one may have got a position.
-    listed |= find_others()
+    listed |= _find_existing(node, layout)
     listed |= {ref for ref in node.layout.all_drives() if ref.drive not in layout.named_drives}
     return _assign_roles(layout, {ref: statuses[ref] for ref in statuses if ref in listed})
+
+
+def _find_existing(node: Node, layout: Layout) -> set[DriveRef]:
+    """Returns the unused drives that peers report, and the drives of `layout` that have not been removed since."""
+    layout_drives = node.core.layout_drives
+    free = layout_drives.free_drives()
+    dropped = layout_drives.find_dropped()
+    unused = {
+        DriveRef(drive, peer) for peer in free.keys() - {node.core.me} for drive in free[peer]
+    }
+    still_listed = node.layout.entries.keys() - layout_drives.find_departed()
+    in_layout = (
+        *layout.all_drives(),
+        *(entry.ref for entry in layout.drives if entry.drive in still_listed),
+    )
+    return unused | {ref for ref in in_layout if ref.drive not in dropped}
 
 
 def _by_ref(
     node: Node, layout: Layout, statuses: Sequence[DriveStatus]
 ) -> dict[DriveRef, DriveStatus]:
+    """Returns the statuses by drive and node. A drive that the layout does not name belongs to this node."""
     named = layout.named_drives
     me = node.core.me
     return {named.get(status.drive) or DriveRef(status.drive, me): status for status in statuses}
 
 
 def _assign_roles(layout: Layout, statuses: dict[DriveRef, DriveStatus]) -> list[KnownDrive]:
+    """Combines each status with the drive's role in the layout, and with the first position that it holds."""
+    # A drive that the partitions name is leaving, unless it turns out to hold a position or to be taking one over.
     roles: dict[DriveId, Role] = {ref.drive: "leaving" for ref in layout.all_drives()}
     positions = dict[DriveId, PositionRef]()
     names = node_names(layout.nodes)
@@ -235,6 +242,7 @@ def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> Kno
         ]
     if not matches:
         hint = "`storectl drive list` shows the drives"
+        # The status of a drive that does not answer has no path.
         silent = {
             drive.node_name
             for drive in drives

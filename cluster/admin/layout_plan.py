@@ -30,37 +30,40 @@ from cluster.topology.tolerance import Tolerance, tolerates
 def plan_layout(
     inventory: Inventory, add: Sequence[api.ImaginedDrive], remove: Collection[DriveId]
 ) -> api.LayoutPlan:
-    """Runs the planner, which takes seconds in a large store. Raises ConfigError if too few drives would be left."""
-    listed = inventory.with_new_drives()
-    layout = _imagine(listed, add, remove)
-    names = {entry.node: entry.name for entry in layout.nodes} | node_names(listed.nodes)
-    hosts: dict[bytes, str] = {entry.drive: names[entry.node] for entry in layout.drives}
-    disks = disks_of(layout)
-    before = with_target_code(listed, present_assignment(listed))
-    after = plan_final_assignment(layout)
+    """Forecasts the store with the drives in `add`, and without those in `remove`.
+
+    It runs the planner, which takes seconds in a large store. Raises ConfigError if too few drives would be left.
+    """
+    present = inventory.with_new_drives()
+    imagined = _imagine(present, add, remove)
+    names = {entry.node: entry.name for entry in imagined.nodes} | node_names(present.nodes)
+    hosts: dict[bytes, str] = {entry.drive: names[entry.node] for entry in imagined.drives}
+    disks = disks_of(imagined)
+    before = with_target_code(present, present_assignment(present))
+    after = plan_final_assignment(imagined)
     down = {ref.drive for ref in inventory.refs if inventory.state_of(ref.drive) not in ANSWERING}
-    tolerance = judge_plan(inventory, layout, after, down)
-    outlook = describe_outlook(layout, disks, after, tolerance)
+    tolerance = judge_plan(inventory, imagined, after, down)
+    outlook = describe_outlook(imagined, disks, after, tolerance)
     shares = forecast.shares(disks, after)
-    stored = inventory.user_bytes
+    user_bytes = inventory.user_bytes
     advice = None
-    if (best := forecast.next_purchase(disks, after)) is not None:
-        host = next((hosts[disk.id] for disk in disks if disk.machine == best.machine), None)
-        advice = api.Advice(best.capacity, host, best.zone, best.gain_bytes)
+    if (purchase := forecast.next_purchase(disks, after)) is not None:
+        host = next((hosts[disk.id] for disk in disks if disk.machine == purchase.machine), None)
+        advice = api.Advice(purchase.capacity, host, purchase.zone, purchase.gain_bytes)
     return api.LayoutPlan(
         before=describe_present(inventory),
         after=outlook,
         drives=[
             api.PlannedDrive(
-                drive=disk.id.hex() if disk.id in listed.entries else None,
+                drive=disk.id.hex() if disk.id in present.entries else None,
                 node_name=hosts[disk.id],
                 capacity=disk.capacity,
-                stored_bytes=round(shares[disk.id] * stored),
+                stored_bytes=round(shares[disk.id] * user_bytes),
                 full_bytes=round(shares[disk.id] * outlook.usable_bytes),
             )
             for disk in disks
         ],
-        moved_bytes=round(forecast.moved_share(before, after) * stored),
+        moved_bytes=round(forecast.moved_share(before, after) * user_bytes),
         buy_next=advice,
     )
 
@@ -79,6 +82,7 @@ def _imagine(
         if drive.capacity <= 0:
             raise ConfigError(f"the size of a drive of node {drive.node} must be positive")
         if drive.node not in ids:
+            # No real node can have this id.
             ids[drive.node] = NodeId(MAX_NODE_ID + 1 + number)
             nodes.append(NodeEntry(ids[drive.node], "", name=drive.node))
         drives.append(DriveEntry(DriveId(b"new %d" % number), ids[drive.node], drive.capacity))

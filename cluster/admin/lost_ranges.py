@@ -44,27 +44,32 @@ async def list_lost_keys(core: Core) -> list[LostKeys]:
     """Returns the lost ranges of all drives, bucket by bucket."""
     drives = await core.drive_statuses()
     ranges = [(status.drive.hex(), *span) for status in drives for span in status.lost_ranges]
-    firsts: dict[str, RowKey] = {}
+    bucket_prefixes: dict[str, RowKey] = {}
     with trio.move_on_after(_NAMING_SECONDS), suppress(ClusterError):
         buckets = await core.store.list_buckets()
-        firsts = {bucket.name: object_row(bucket.bucket_id, b"") for bucket in buckets}
-    return [keys for lost in ranges for keys in _describe_range(firsts, *lost)]
+        bucket_prefixes = {bucket.name: object_row(bucket.bucket_id, b"") for bucket in buckets}
+    return [keys for lost in ranges for keys in _describe_range(bucket_prefixes, *lost)]
 
 
 def _describe_range(
-    firsts: Mapping[str, RowKey], drive: str, start: RowKey, stop: RowKey
+    bucket_prefixes: Mapping[str, RowKey], drive: str, start: RowKey, stop: RowKey
 ) -> list[LostKeys]:
-    """`firsts` has the smallest row of an object in each bucket."""
+    """Describes the lost rows from `start` to `stop` as a range of keys in each bucket that they overlap.
 
-    def name_key(first: RowKey, row: RowKey) -> str:
-        return object_key(row).decode(errors="replace") if row.startswith(first) else ""
+    `bucket_prefixes` has, by the name of each bucket, the prefix of its objects' rows. A last entry stands for the rows
+    of no bucket, unless the whole range lies within one.
+    """
+
+    def name_key(prefix: RowKey, row: RowKey) -> str:
+        """Returns the key at one end of the range, or an empty string if that end lies outside the bucket."""
+        return object_key(row).decode(errors="replace") if row.startswith(prefix) else ""
 
     lost_keys = [
-        LostKeys(drive, "objects", name, name_key(first, start), name_key(first, stop))
-        for name, first in firsts.items()
-        if start < end_of(first) and first < stop
+        LostKeys(drive, "objects", name, name_key(prefix, start), name_key(prefix, stop))
+        for name, prefix in bucket_prefixes.items()
+        if start < end_of(prefix) and prefix < stop
     ]
-    if not any(first <= start and stop <= end_of(first) for first in firsts.values()):
+    if not any(prefix <= start and stop <= end_of(prefix) for prefix in bucket_prefixes.values()):
         lost_keys.append(LostKeys(drive, "system" if start < AFTER_SYSTEM else "other"))
     return lost_keys
 
@@ -79,22 +84,26 @@ async def give_up_ranges(core: Core, drive: LostRows, *, force: bool) -> None:
     """
     if not drive.losses().ranges:
         raise ConfigError("the drive has no lost keys")
+    # The system records come first, because the buckets are read from them below.
     while lost := _find_range(drive, lambda lost: lost.start < AFTER_SYSTEM):
         if len(core.registers.members_of(SYSTEM).readers) == 1:
             raise ConfigError(
                 f"lost records of buckets, users or keys cannot be given up: {_SALVAGE}"
             )
         await _end_page(core, drive, lost, force=force)
+    # The referrers of deduplicated data keep it from being collected, so a range that may hold some must remain.
     buckets = await core.store.list_buckets()
     spaces = {space for bucket in buckets for space in find_spaces(bucket).values()}
-    referrers = [SpacePart.REFERRERS.bucket(space) for space in spaces]
-    numbers = {
+    referrer_prefixes = [SpacePart.REFERRERS.bucket(space) for space in spaces]
+    expendable = {
         lost.number
         for lost in drive.losses().ranges
         if lost.start >= AFTER_SYSTEM
-        and not any(lost.start < end_of(first) and first < lost.stop for first in referrers)
+        and not any(
+            lost.start < end_of(prefix) and prefix < lost.stop for prefix in referrer_prefixes
+        )
     }
-    while lost := _find_range(drive, lambda lost: lost.number in numbers):
+    while lost := _find_range(drive, lambda lost: lost.number in expendable):
         await _end_page(core, drive, lost, force=force)
     if drive.losses().ranges:
         raise ConfigError(
@@ -107,6 +116,10 @@ def _find_range(drive: LostRows, is_wanted: Callable[[LostRange], bool]) -> Lost
 
 
 async def _end_page(core: Core, drive: LostRows, lost: LostRange, *, force: bool) -> None:
+    """Refills the next page of a lost range from a quorum or, failing that, from whatever the other drives have.
+
+    With `force`, it does not wait for the drives that are down.
+    """
     try:
         await refill_page(core.registers, HealingSettings(), drive, lost)
     except QuorumError:

@@ -27,10 +27,10 @@ async def read_move_progress(core: Core) -> MoveProgress:
 
 
 def describe_moves(core: Core, progress: MoveProgress) -> MoveInfo | None:
-    """Returns None if no data is moving or being rebuilt on other drives."""
+    """Returns the progress of the moves and rebuilds that the layout has planned, or None if there are none."""
     if not core.layout.has_moves:
         return None
-    if not progress.since:
+    if not progress.since:  # nothing has been measured yet
         return MoveInfo(moved_bytes=None, left_bytes=None, seconds_left=None, waits_because="")
     settings = core.background.switch.settings
     rate = progress.bytes_per_second

@@ -80,8 +80,8 @@ async def _replace(node: Node, old: DriveId, path: Path, *, checks_mount: bool) 
 
 
 def _is_empty(path: Path) -> bool:
-    (found,) = inspect_directories([path])
-    return is_empty_volume(found)
+    (inspected,) = inspect_directories([path])
+    return is_empty_volume(inspected)
 
 
 async def _check_volume(node: Node, old: DriveId, path: Path, *, checks_mount: bool) -> None:
@@ -100,6 +100,10 @@ async def _check_volume(node: Node, old: DriveId, path: Path, *, checks_mount: b
 
 
 async def _fill(node: Node, old: DriveId, path: Path) -> None:
+    """Makes a new drive of the empty directory `path`, and lets it take over the positions of `old`, if any.
+
+    Raises ClusterError.
+    """
     if not find_positions(node.layout, old):
         await node.node_drives.add(path)
         await _retire(node, old)
@@ -120,11 +124,17 @@ async def _retire(node: Node, old: DriveId) -> None:
 
 
 def _was_interrupted(node: Node, old: DriveId, path: Path) -> bool:
-    """Returns whether a later drive was formatted at this path, is in service there, and is meant to stay."""
+    """Returns whether an earlier attempt has formatted the new drive at `path`, and stopped before it retired `old`.
+
+    The sign is a drive that was added after `old`, is in service at the same path, and is meant to stay.
+    """
     drives = [slot.member.drive for slot in node.plan.slots]
-    return old in drives and any(
+    if old not in drives:
+        return False
+    later_slots = node.plan.slots[drives.index(old) + 1 :]
+    return any(
         slot.member.path == str(slot.path) == str(path)
         and node.slots.by_id[slot.member.drive].state in ANSWERING
         and not is_retiring(node.layout, slot.member.drive)
-        for slot in node.plan.slots[drives.index(old) + 1 :]
+        for slot in later_slots
     )

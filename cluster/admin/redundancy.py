@@ -41,7 +41,7 @@ def has_parity(layout: Layout) -> bool:
 
 
 def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
-    """Returns the warning for the status and for the start of a node, or an empty string.
+    """Returns a warning if the store has no parity, or tolerates less because its drives share disks, or else "".
 
     A drive that does not answer is assumed to have a disk of its own.
     """
@@ -49,29 +49,30 @@ def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
         change = layout.code_change
         return _NO_PARITY_YET if change is not None and change.target.m else _NO_PARITY
     hosts = {ref.drive: ref.node for ref in layout.all_drives()}
-    shared = find_shared_disks(
+    shared_disk_of = find_shared_disks(
         replace(status, index=None) for status in drives if status.drive in hosts
     )
-    if not shared:
+    if not shared_disk_of:
         return ""
-    tolerance = tolerates(layout, disks=shared)
+    tolerance = tolerates(layout, disks=shared_disk_of)
+    # These are the numbers of directories and of disks whose loss the store survives.
     directories = tolerance.drives
     disks = tolerance.disks
     if disks == directories:
         return ""
-    sharers = Counter(shared.values())
-    ((fullest, count),) = sharers.most_common(1)
+    drives_per_disk = Counter(shared_disk_of.values())
+    ((fullest, count),) = drives_per_disk.most_common(1)
     if count == len(hosts):
         cause = f"all {count} drives are directories on one disk"
     else:
-        example = next(status for status in drives if shared.get(status.drive) == fullest)
+        example = next(status for status in drives if shared_disk_of.get(status.drive) == fullest)
         name = node_names(layout.nodes)[hosts[example.drive]]
-        place = "one disk" if len(sharers) == 1 else f"only {len(sharers)} disks"
-        cause = f"{len(shared)} drives are directories on {place} (such as {example.path} on node {name})"
+        place = "one disk" if len(drives_per_disk) == 1 else f"only {len(drives_per_disk)} disks"
+        cause = f"{len(shared_disk_of)} drives are directories on {place} (such as {example.path} on node {name})"
     if disks > 0:
         effect = f"at most {disks} {'disk' if disks == 1 else 'disks'}, and not of {directories}"
     else:
-        lost = "that disk" if len(sharers) == 1 else "a disk that they share"
+        lost = "that disk" if len(drives_per_disk) == 1 else "a disk that they share"
         effect = (
             f"{directories} {'directory' if directories == 1 else 'directories'}, but not of {lost}"
         )
@@ -106,10 +107,11 @@ def warn_of_placement(layout: Layout) -> str:
     if not disks:
         return ""
     rule = Domains(disks).rule(layout.k, layout.m)
-    for names, limit in (layout.machines, rule.per_machine), (layout.zones, rule.per_zone):
-        if names is None or limit > layout.m:
+    kinds_of_domain = [(layout.machines, rule.per_machine), (layout.zones, rule.per_zone)]
+    for domain_of_node, allowed_shards in kinds_of_domain:
+        if domain_of_node is None or allowed_shards > layout.m:
             continue
-        count, name = _find_fullest_domain(layout, names)
+        count, name = _find_fullest_domain(layout, domain_of_node)
         if count > layout.m:
             return (
                 f"{name} holds {count} of the {layout.n} shards of some objects, which are unreadable without "
@@ -118,13 +120,13 @@ def warn_of_placement(layout: Layout) -> str:
     return ""
 
 
-def _find_fullest_domain(layout: Layout, names: Machines) -> tuple[int, str]:
+def _find_fullest_domain(layout: Layout, domain_of_node: Machines) -> tuple[int, str]:
     """Returns the most shards of one partition that any machine or zone has, and the name of that domain."""
     fullest = (0, "")
     for partition in layout.representatives:
         shards = Counter[str]()
         for position in partition.positions:
-            shards.update({names[ref.node] for ref in find_holders(position)})
+            shards.update({domain_of_node[ref.node] for ref in find_holders(position)})
         for name, count in shards.items():
             fullest = max(fullest, (count, name))
     return fullest

@@ -52,9 +52,9 @@ class Replacement(msgspec.Struct, frozen=True, kw_only=True):
     position: PositionRef | None
     directory: Path | None  # on this node
     unused: KnownDrive | None
-    change: Callable[[Layout, DriveRef], Layout]
+    change: Callable[[Layout, DriveRef], Layout]  # gives the old drive's positions to the new drive
     tolerates: int  # further losses of drives until the rebuild ends; -1: some writes fail
-    tolerates_then: int
+    tolerates_then: int  # the same after the rebuild
     renews_index: bool  # the directory is that of the faulty drive, and keeps its shard files
     keeps_old: bool  # the old drive stays in its node until the rebuild ends, in case it returns
 
@@ -69,26 +69,26 @@ async def plan_replacement(
     reserved: Collection[str] = (),
     checks_mount: bool = True,
 ) -> Replacement:
-    """Chooses the new drive, and checks that it can take over. Nothing is changed.
+    """Chooses the new drive, and checks that it can take over from the drive `old`. Nothing is changed.
 
-    The arguments are those of PlanDriveReplacement. A caller that knows the new disk to be mounted clears
-    `checks_mount`. Raises ConfigError, NotFoundError, and UnavailableError if the system set has no quorum.
+    `new` is a directory of this node or the id of an unused drive, and by default the path of `old`. `force` also
+    replaces a working drive, and skips the checks of the new one's disk. `reserved` has the ids of unused drives that
+    other replacements will take. A caller that knows the new disk to be mounted clears `checks_mount`.
+
+    Raises ConfigError, NotFoundError, and UnavailableError if the system set has no quorum.
     """
     drives = await known_drives(node)
     failed = find_known_drive(drives, old, node.core.me)
-    if lost := node.core.describe_lost_quorum(SYSTEM):
-        raise UnavailableError(f"{lost}, so no drive can be replaced. {LAST_RESORT}")
+    if lost_quorum := node.core.describe_lost_quorum(SYSTEM):
+        raise UnavailableError(f"{lost_quorum}, so no drive can be replaced. {LAST_RESORT}")
     _check_old(node.layout, failed, force=force)
     candidates = [drive for drive in drives if drive.ref.drive.hex() not in reserved]
     directory, unused = await _choose_new(node, candidates, failed, new)
     change = partial(
-        _assign_position,
-        old=failed.ref.drive,
-        force=force,
-        accept_data_loss=accept_data_loss,
+        _assign_position, old=failed.ref.drive, force=force, accept_data_loss=accept_data_loss
     )
-    ref = unused.ref if unused is not None else DriveRef(_ANY_DRIVE, node.core.me)
-    changed = change(node.layout, ref)
+    new_ref = unused.ref if unused is not None else DriveRef(_ANY_DRIVE, node.core.me)
+    changed = change(node.layout, new_ref)
     if not force and becomes_dependent(node.layout, changed):
         raise ConfigError(
             f"with that drive, {DEPENDENCE}: move its index back first, or use --force"
@@ -99,12 +99,13 @@ async def plan_replacement(
             node, directory, failed, force=force, checks_mount=checks_mount
         )
     down = {drive.ref.drive for drive in drives if drive.status.state not in ANSWERING}
-    meanwhile = tolerates(changed, down | {ref.drive}, objects_only=True).drives
-    afterwards = tolerates(node.layout, down - {failed.ref.drive}, objects_only=True).drives
+    tolerance_meanwhile = tolerates(changed, down | {new_ref.drive}, objects_only=True).drives
+    down_afterwards = down - {failed.ref.drive}
+    tolerance_afterwards = tolerates(node.layout, down_afterwards, objects_only=True).drives
     is_loss_accepted = accept_data_loss or failed.ref.drive in node.layout.given_up
-    if renews_index and meanwhile < 0 and not is_loss_accepted:
+    if renews_index and tolerance_meanwhile < 0 and not is_loss_accepted:
         raise ConfigError(_LAST_INDEX.format(name=failed.name))
-    may_return = meanwhile >= 0 and not (renews_index or is_loss_accepted)
+    may_return = tolerance_meanwhile >= 0 and not (renews_index or is_loss_accepted)
     return Replacement(
         old=failed,
         position=failed.position,
@@ -113,8 +114,8 @@ async def plan_replacement(
         change=change,
         renews_index=renews_index,
         keeps_old=may_return and _can_wait_for_return(node.layout, failed.ref.drive),
-        tolerates=meanwhile,
-        tolerates_then=afterwards,
+        tolerates=tolerance_meanwhile,
+        tolerates_then=tolerance_afterwards,
     )
 
 
@@ -166,25 +167,36 @@ def _assign_position(
     force: bool,
     accept_data_loss: bool,
 ) -> Layout:
+    """Returns the layout in which `new` takes over all positions of `old`.
+
+    It runs again on the latest layout when the change is proposed. Raises ConfigError if another replacement was
+    faster.
+    """
     held = find_positions(layout, old)
-    before = layout.entries.get(old)
-    if not held and (before is None or before.state != "failed"):
+    old_entry = layout.entries.get(old)
+    if not held and (old_entry is None or old_entry.state != "failed"):
         raise ConfigError(f"drive {old.hex()[:8]} has been replaced in the meantime")
     # The new drive is measured soon. Until then, it counts as large as the old one.
-    listed = layout.entries.get(new.drive) or before
-    entry = DriveEntry(
+    sized_like = layout.entries.get(new.drive) or old_entry
+    new_entry = DriveEntry(
         new.drive,
         new.node,
-        listed.capacity if listed is not None else 1,
+        sized_like.capacity if sized_like is not None else 1,
         index_disk=layout.index_disks.get(new.drive, 0),
     )
-    return replace_everywhere(layout, old, entry, force=force, accept_data_loss=accept_data_loss)
+    return replace_everywhere(
+        layout, old, new_entry, force=force, accept_data_loss=accept_data_loss
+    )
 
 
 async def _choose_new(
     node: Node, drives: Sequence[KnownDrive], failed: KnownDrive, new: str
 ) -> tuple[Path | None, KnownDrive | None]:
-    """Chooses a directory of this node, or an unused drive. Raises ConfigError, NotFoundError."""
+    """Returns either a directory of this node that is to be formatted, or an unused drive. The other is None.
+
+    `new` is what the operator has named: a path, the id of a drive, or nothing, which means the path of the failed
+    drive. Raises ConfigError and NotFoundError.
+    """
     me = node.core.me
     candidates = [drive for drive in drives if drive.role == "free" and drive.ref != failed.ref]
     if new and not new.startswith("/"):
@@ -193,10 +205,13 @@ async def _choose_new(
         return None, unused
     problem = "has no path for it" if failed.ref.node == me else "is down"
     why = f"its node {failed.node_name} {problem}"
+    # The operator may name the DIR of `node start DIR...` instead of the drive's directory within it.
     configured = {find_volume(path): path for path in only_directories(node.plan.directories)}
     named = Path(new or failed.status.path)
     directory = configured.get(named, named)
-    if new or (failed.ref.node == me and directory in node.slots.plan.directories):
+    can_reuse_path = failed.ref.node == me and directory in node.slots.plan.directories
+    if new or can_reuse_path:
+        # The directory may have been formatted already, by `drive add` or by an earlier attempt.
         for drive in candidates:
             if drive.ref.node == me and drive.status.path == str(directory):
                 await _check_unused(node, drive)
@@ -225,14 +240,14 @@ async def _check_unused(node: Node, unused: KnownDrive) -> None:
 
 async def _check_size(node: Node, directory: Path, failed: KnownDrive) -> None:
     """Refuses a file system that cannot hold the data of the failed drive."""
-    total = await node.node_drives.measure(directory)
+    total_bytes = await node.node_drives.measure(directory)
     inventory = await node.core.rebalancer.take_inventory()
-    places = inventory.layout.positions_of(failed.ref.drive)
-    least = sum(inventory.position_bytes(partition) for partition, _ in places)
-    if 0 < total < least:  # 0: the file system reports no size
+    positions = inventory.layout.positions_of(failed.ref.drive)
+    needed_bytes = sum(inventory.position_bytes(partition) for partition, _ in positions)
+    if 0 < total_bytes < needed_bytes:  # 0: the file system reports no size
         raise ConfigError(
-            f"{directory} is too small: it has {total / 1e9:.1f} GB, and the data of {failed.name} needs about "
-            f"{least / 1e9:.1f} GB"
+            f"{directory} is too small: it has {total_bytes / 1e9:.1f} GB, and the data of {failed.name} needs about "
+            f"{needed_bytes / 1e9:.1f} GB"
         )
 
 

@@ -63,13 +63,18 @@ def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
         if position.node == target
     ]
     failed = {position.drive for _, position in held} & down
-    degraded = []
-    if any(
+    needs_rebuild = any(
         position.drive in failed and not partition.is_recovering for partition, position in held
-    ):
-        now = tolerates(layout, down, objects_only=True)
-        then = tolerates(layout, down - failed, objects_only=True)
-        degraded.append(DegradedSet(set_id=0, tolerates=now.drives, tolerates_then=then.drives))
+    )
+    degraded = []
+    if needs_rebuild:
+        tolerance_now = tolerates(layout, down, objects_only=True)
+        tolerance_afterwards = tolerates(layout, down - failed, objects_only=True)
+        degraded.append(
+            DegradedSet(
+                set_id=0, tolerates=tolerance_now.drives, tolerates_then=tolerance_afterwards.drives
+            )
+        )
     return NodeRetirement(
         node=target,
         name=name_of(layout, target),

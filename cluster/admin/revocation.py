@@ -31,7 +31,7 @@ async def revoke(node: Node, name: str, *, force: bool, is_plan: bool) -> NodeRe
         raise ConfigError("a node cannot revoke itself: run the command on another machine")
     secret = node.member.cluster_secret_id if node.member is not None else b""
     change = partial(revoke_nodes, nodes=targets, cluster_secret=secret, force=force)
-    change(core.layout, down=core.layout_drives.find_down())
+    change(core.layout, down=core.layout_drives.find_down())  # a dry run, which raises any refusal
     if not force and (risk := await _describe_risk(core, targets)):
         raise ConfigError(f"nothing was revoked, because {risk}. {RISK_REMEDY}")
     if not is_plan:

@@ -163,7 +163,7 @@ class AdminContext:
         core = self.node.core
         peer = core.peers.node(target)
         name = name_of(core.layout, target)
-        if self.caller.via:
+        if self.caller.via:  # another node has forwarded the request to this one
             raise UnavailableError(f"the request concerns node {name} after all; try again")
         if not peer.is_up:
             raise UnavailableError(
@@ -205,14 +205,15 @@ class AdminService:
     node: Node
     operations: OperationTable
     emit: Emit
-    is_for_import: bool = False
+    is_for_import: bool = False  # it may make changes while an import refuses those of others
 
     async def execute(
         self, request: AdminRequest[_R], caller: AdminCaller, credential: object = None
     ) -> _R:
         """Executes a request for a caller who is allowed its action. Raises only AdminError."""
         with supervise_operation(request, caller, self.emit):
-            # A repeated first start would undo the change. A node that cannot even start may need one.
+            # An interrupted import begins again, which would undo a change that was made during it. A node that is
+            # still waiting to start accepts changes anyway, because it may need one to start at all.
             is_foreign_change = request.is_change() and not self.is_for_import
             if is_foreign_change and self.node.import_status and self.node.waits is None:
                 raise AdminError(503, self.node.import_status)

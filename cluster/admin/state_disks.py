@@ -22,11 +22,12 @@ class SharedStateDisk:
 
     node_name: str
     drive: DriveStatus
-    others: int
+    others: int  # the number of the node's drives on other disks
     has_peers: bool
     can_fetch_keys: bool  # from a peer, by the cluster secret
     has_key_server: bool
-    is_only_trace: bool  # see StateDisk; it is not known of other nodes
+    # Only this disk records where the node's other drives are. That is not known of other nodes.
+    is_only_trace: bool
 
     def describe(self) -> str:
         """Returns the fact as a clause."""
@@ -88,11 +89,12 @@ def list_state_warnings(node: Node, drives: Sequence[DriveStatus]) -> Iterator[s
     hosted = ((hosts.get(status.drive, me), status) for status in drives)
     for shared in find_shared_state_disks(node, hosted):
         yield warn_of_state_disk(shared, layout.code)
-    if (
+    is_on_former_drive = (
         disk.sharers
         and not disk.is_system_disk
         and disk.sharers.isdisjoint(drive.root for drive in node.slots.drives)
-    ):
+    )
+    if is_on_former_drive:
         former = f"its former drive {min(map(str, disk.sharers))}"
         yield warn_of_removal(disk.state.path, name_of(layout, me), former)
     if fault := warn_of_state_fault(node):
@@ -116,23 +118,24 @@ def warn_of_state_fault(node: Node) -> str:
 
 
 async def check_new_drive(node: Node, directory: Path, *, force: bool) -> str:
-    """Returns the warning for a new drive of this node, or an empty string.
+    """Returns a warning if, with a new drive in `directory`, some but not all drives share the state's disk, or "".
 
-    Without `force`, raises ConfigError if the node's start command would not find the drive after the loss of the
-    disk with the state directory.
+    Without `force`, raises ConfigError if the node's start command would not find the drive after the loss of the disk
+    with the state directory.
     """
     disk = node.state_disk
     name = name_of(node.layout, node.core.me)
-    is_here = await disk.holds(directory)
+    is_on_state_disk = await disk.holds(directory)
     roots = node.slots.find_open_roots()
     sharers = [root for root in roots if root in disk.sharers]
-    if is_here:
+    if is_on_state_disk:
         sharers.append(directory)
-    if not 0 < len(sharers) <= len(roots):
+    drives_elsewhere = len(roots) + 1 - len(sharers)  # the new drive counts, too
+    if not sharers or not drives_elsewhere:
         return ""
     fact = describe_sharing(disk.state.path, name, sharers[0])
     advice = advise_move(disk.state.path)
-    if disk.is_only_trace and not (is_here or force):
+    if disk.is_only_trace and not (is_on_state_disk or force):
         raise ConfigError(
             f"{fact}, and nothing else would record the new drive. If that disk failed, the node's start command would "
             f"form a new, empty store. {advice}. To accept the risk instead, repeat the request with --force."
@@ -141,7 +144,7 @@ async def check_new_drive(node: Node, directory: Path, *, force: bool) -> str:
 
 
 def warn_of_state_disk(shared: SharedStateDisk, code: Code) -> str:
-    """Returns the warning for a store that has this code."""
+    """Returns a warning that says what the loss of the shared disk would cost a store with this code."""
     state = shared.drive.state_directory
     if shared.drive.state not in ANSWERING:
         return (
@@ -160,7 +163,8 @@ def warn_of_state_disk(shared: SharedStateDisk, code: Code) -> str:
 def check_code(shared: SharedStateDisk, target: Code) -> None:
     """Raises ConfigError if the code promises to survive the loss of the disk, and its node would not."""
     loss = _describe_loss(shared, target)
-    if loss and target.m and (shared.has_peers or shared.others >= target.k):
+    could_data_survive = target.m and (shared.has_peers or shared.others >= target.k)
+    if loss and could_data_survive:
         raise ConfigError(
             f"the code {target} would not protect the whole store, because {shared.describe()}. If that disk fails, "
             f"{loss}. {advise_move(shared.drive.state_directory)}. To accept the risk instead, repeat the request with "

@@ -15,27 +15,37 @@ _FORGET_SECONDS = 600.0  # after so long without a sample, the queue may belong 
 
 
 class RecentLatency(NamedTuple):
-    """See DriveVitals."""
+    """The latency of a drive's calls in about the last minute. A field is None without enough samples."""
 
     mean_seconds: float | None
     p99_seconds: float | None
     calls_per_second: float | None
 
 
+class _Sample(NamedTuple, Generic[_T]):
+    taken_at: float
+    value: _T
+
+
 class _Window(Generic[_T]):
     """The samples of the last minute."""
 
     def __init__(self) -> None:
-        self._samples: deque[tuple[float, _T]] = deque()
+        self._samples: deque[_Sample[_T]] = deque()
 
     def add(self, now: float, sample: _T) -> tuple[float, _T] | None:
-        """Adds a sample, and returns an earlier one with its age: the oldest of the last minute, else the last."""
+        """Adds a sample, and returns the age in seconds and the value of an earlier one to compare it with.
+
+        That is the oldest sample of the last minute or, if there is none, the latest before. It is None at first.
+        """
         samples = self._samples
-        while len(samples) > 1 and now - samples[0][0] > _WINDOW_SECONDS:
+        while len(samples) > 1 and now - samples[0].taken_at > _WINDOW_SECONDS:
             samples.popleft()
-        earlier = (now - samples[0][0], samples[0][1]) if samples and samples[0][0] < now else None
-        if not samples or now - samples[-1][0] >= _MIN_STEP_SECONDS:
-            samples.append((now, sample))
+        earlier = None
+        if samples and samples[0].taken_at < now:
+            earlier = (now - samples[0].taken_at, samples[0].value)
+        if not samples or now - samples[-1].taken_at >= _MIN_STEP_SECONDS:
+            samples.append(_Sample(now, sample))
         return earlier
 
 
@@ -46,7 +56,10 @@ class LatencyTrend:
         self._window = _Window[Sequence[float]]()
 
     def update(self, now: float, totals: Sequence[float]) -> RecentLatency:
-        """Takes the numbers of a cumulative histogram with LATENCY_BOUNDS, and returns what has been added lately."""
+        """Returns the latency of the calls that a cumulative histogram has gained in about the last minute.
+
+        `totals` has the count of each bucket of LATENCY_BOUNDS, followed by the sum of all durations in seconds.
+        """
         age, before = self._window.add(now, totals) or (None, [0.0] * len(totals))
         *counts, seconds = (total - old for total, old in zip(totals, before, strict=True))
         calls = sum(counts)
@@ -67,7 +80,7 @@ class RepairTrend:
         self._sampled_at = 0.0
 
     def update(self, now: float, queued: int) -> RepairProgress | None:
-        """Takes the length of the queue. Returns None if that is 0."""
+        """Returns the progress of the repair, given the present length of its queue, or None if the queue is empty."""
         if not queued or now - self._sampled_at > _FORGET_SECONDS:
             self._window = _Window()
             self._repaired = 0
@@ -78,8 +91,8 @@ class RepairTrend:
         self._repaired += max(0, self._queued - queued)
         self._queued = queued
         age, before = self._window.add(now, self._repaired) or (0.0, self._repaired)
-        recent = self._repaired - before
+        repaired_lately = self._repaired - before
         return RepairProgress(
             progress=self._repaired / (self._repaired + queued),
-            seconds_left=queued * age / recent if recent else None,
+            seconds_left=queued * age / repaired_lately if repaired_lately else None,
         )

@@ -31,10 +31,11 @@ async def find_unreadable(
 ) -> tuple[list[UnreadableObject], bool]:
     """Searches the corrupt rows, and the repair queues if `with_shards` is set, for at most 100 unreadable objects.
 
-    The flag is False if there may be more, because the search has reached that limit or `seconds`, or lacked a quorum.
+    Returns the objects, first those that hold up background work, and whether they are all. There may be more if the
+    search has reached that limit or `seconds`, or has lacked a quorum.
     """
     lost: list[LostData] = []
-    names: dict[bytes, str] = {}
+    bucket_names: dict[bytes, str] = {}
     is_complete = False
     with trio.move_on_after(seconds), suppress(ClusterError):
         copier = Copier(core.registers, KeySpace.OBJECTS, HealingSettings())
@@ -45,17 +46,22 @@ async def find_unreadable(
         is_complete = len(lost) < _MAX_UNREADABLE
     if lost:
         with trio.move_on_after(seconds), suppress(ClusterError):
-            names = {bucket.bucket_id: bucket.name for bucket in await core.store.list_buckets()}
+            bucket_names = {
+                bucket.bucket_id: bucket.name for bucket in await core.store.list_buckets()
+            }
     distinct = {(data.row, data.version and data.version.version_id): data for data in lost}
-    objects = [_describe(core.layout, names, data) for data in distinct.values()]
-    return sorted(
-        objects, key=lambda unreadable: (not unreadable.holds_up, unreadable.bucket, unreadable.key)
-    ), is_complete
+    objects = [_describe(core.layout, bucket_names, data) for data in distinct.values()]
+    objects.sort(
+        key=lambda unreadable: (not unreadable.holds_up, unreadable.bucket, unreadable.key)
+    )
+    return objects, is_complete
 
 
-def _describe(layout: Layout, names: Mapping[bytes, str], lost: LostData) -> UnreadableObject:
+def _describe(
+    layout: Layout, bucket_names: Mapping[bytes, str], lost: LostData
+) -> UnreadableObject:
     described = UnreadableObject(
-        bucket=names.get(bucket_of(lost.row), bucket_of(lost.row).hex()),
+        bucket=bucket_names.get(bucket_of(lost.row), bucket_of(lost.row).hex()),
         key=lost.owner[BUCKET_ID_BYTES + 1 :].decode(errors="replace"),
         shards=lost.shards,
         needed=1 if lost.part is None else lost.part.k,
@@ -72,6 +78,7 @@ def _describe(layout: Layout, names: Mapping[bytes, str], lost: LostData) -> Unr
 
 
 def _find_held_up(layout: Layout, lost: LostData) -> list[HeldUpWork]:
+    """Returns the kinds of background work that cannot end while this data is unreadable."""
     partition = layout.find_partition(lost.partition)
     work = list[HeldUpWork]()
     if partition is None:
@@ -88,6 +95,7 @@ def with_unreadable(status: ClusterStatus, objects: Sequence[UnreadableObject]) 
     """Returns a status that names these objects, and predicts no end for the work that they hold up. Pure."""
 
     def hold(progress: MoveInfo, work: HeldUpWork) -> MoveInfo:
+        """Returns the progress without an expected end, and with the reason, if an object holds up this work."""
         first = next((unreadable for unreadable in objects if work in unreadable.holds_up), None)
         if first is None:
             return progress
@@ -109,17 +117,14 @@ def with_unreadable(status: ClusterStatus, objects: Sequence[UnreadableObject]) 
 
 
 def _name(unreadable: UnreadableObject) -> str:
-    """Clients choose the keys, so control characters are escaped."""
+    """Returns the quoted bucket and key. Clients choose the keys, so control characters are escaped."""
     return repr(f"{unreadable.bucket}/{unreadable.key}")
 
 
 def _warn(unreadable: UnreadableObject) -> str:
     work = " and ".join(_WORK[kind] for kind in unreadable.holds_up)
-    key = (
-        shlex.quote(unreadable.key)
-        if unreadable.key.isprintable() and unreadable.key[:1] != "-"
-        else "KEY"
-    )
+    is_safe_in_command = unreadable.key.isprintable() and not unreadable.key.startswith("-")
+    key = shlex.quote(unreadable.key) if is_safe_in_command else "KEY"
     effect = f", so {work} cannot end" if work else ""
     return (
         f"{_name(unreadable)} is unreadable{effect}. If no drive that has it can return, run "

@@ -38,12 +38,14 @@ class UnreadableObject(AdminResponse, frozen=True):
     @property
     def options(self) -> str:
         """The options of `storectl heal give-up` that identify it."""
-        options = (
-            self.version_id and f"--version-id {self.version_id}",
-            self.upload_id and f"--upload-id {self.upload_id} --part {self.part}",
-            "--metadata" if self.metadata else "",
-        )
-        return " ".join(filter(None, options))
+        options = []
+        if self.version_id:
+            options.append(f"--version-id {self.version_id}")
+        if self.upload_id:
+            options.append(f"--upload-id {self.upload_id} --part {self.part}")
+        if self.metadata:
+            options.append("--metadata")
+        return " ".join(options)
 
 
 class DriveRepairs(AdminResponse, frozen=True):

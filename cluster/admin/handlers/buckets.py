@@ -17,15 +17,18 @@ def quota_fields(quota: Quota | None, usage: Usage | None) -> dict[str, int | No
     return {
         "bytes": None if usage is None else usage.bytes,
         "objects": None if usage is None else usage.objects,
-        "quota_bytes": (quota and quota.bytes) or None,
-        "quota_objects": (quota and quota.objects) or None,
+        "quota_bytes": quota.bytes if quota and quota.bytes else None,
+        "quota_objects": quota.objects if quota and quota.objects else None,
     }
 
 
 async def add_up_usage(
     context: AdminContext, buckets: Sequence[Bucket], group_of: Callable[[Bucket], str]
 ) -> Callable[[str], Usage | None]:
-    """Returns a function that gives the usage of a group of buckets, or None if a partition has no read quorum."""
+    """Adds up the usage of buckets by the name that `group_of` gives each, such as that of its account.
+
+    Returns a function from such a name to its total. That function returns None if a partition had no read quorum.
+    """
     try:
         usages = await context.node.store.usage(buckets)
     except QuorumError:
@@ -37,6 +40,7 @@ async def add_up_usage(
 
 
 async def _find_buckets(context: AdminContext, name: str) -> Sequence[Bucket]:
+    """Returns the named bucket, or all buckets for an empty name. Raises NotFoundError."""
     store = context.node.store
     return [await store.get_bucket(name)] if name else await store.list_buckets()
 

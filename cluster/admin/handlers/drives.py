@@ -94,6 +94,7 @@ async def _plan_here(
 async def _plan_one(
     context: AdminContext, old: KnownDrive, request: api.PlanDriveReplacement
 ) -> list[api.ReplacementPlan]:
+    """Plans the replacement of one drive on the node that would carry it out. The result has one element."""
     node = context.node
     executor = _choose_executor(context, old, request)
     if executor != node.core.me:
@@ -118,6 +119,7 @@ async def _plan_one(
 async def _plan_replacement(
     context: AdminContext, request: api.PlanDriveReplacement
 ) -> api.ReplacementPlans:
+    """Plans the replacement of the named drive or, if none is named, of every failed drive."""
     if request.old:
         old = await _find(context.node, request.old)
         return api.ReplacementPlans(await _plan_one(context, old, request), refused=[])
@@ -127,6 +129,7 @@ async def _plan_replacement(
     for old in await known_drives(context.node):
         if not is_replaceable(context.node.layout, old) or old.status.state in ANSWERING:
             continue
+        # Two replacements must not count on the same unused drive.
         taken = (*request.reserved, *(plan.new.drive for plan in plans.planned if plan.new))
         try:
             plans.planned.extend(await _plan_one(context, old, replace(request, reserved=taken)))
@@ -162,6 +165,7 @@ async def _replace(context: AdminContext, request: api.ReplaceDrive) -> api.Repl
 async def _add(
     context: AdminContext, request: api.PlanDriveAddition | api.AddDrive
 ) -> api.NewDrive:
+    """Checks a directory on the node that has it. For AddDrive, it also makes a drive of it."""
     node = context.node
     target = context.find_node(request.node)
     if target != node.core.me:
@@ -191,6 +195,7 @@ async def _add(
 async def _retire(
     context: AdminContext, request: api.PlanDriveRetirement | api.RetireDrive
 ) -> api.DriveRetirement:
+    """Checks that the store can do without a drive. For RetireDrive, it also marks the drive as retiring."""
     node = context.node
     drives = await known_drives(context.node)
     old = find_known_drive(drives, request.drive, node.core.me)

@@ -17,9 +17,11 @@ def describe_fork(layout: Layout) -> api.ForkState | None:
 
 
 async def _promote(context: AdminContext, request: api.PromoteStore) -> api.Promotion:
+    """Turns on the requested kinds of outbound work, and returns those that remain off. Raises ConfigError."""
     core = context.node.core
     layout = await core.agreement.refresh(core.registers)
     if core.outbound.sign_of_copy:
+        # Lifting the suspicion starts every kind of work that no fork has turned off, so the request must name them.
         if {*request.turn_on, *layout.turned_off} != OUTBOUND_WORK.keys():
             raise ConfigError(
                 "a store that may be a copy can only be promoted as a whole: give --all, or fork it first"

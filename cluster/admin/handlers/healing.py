@@ -50,6 +50,7 @@ async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> a
 
 
 async def _drives_in_use(node: Node) -> list[DriveInfo]:
+    """Describes the drives that hold a position, or are taking one over or handing one over."""
     drives = describe_drives(node, node.layout, await node.core.drive_statuses())
     return [
         drive for drive in drives if drive.set is not None or drive.state in {"coming", "leaving"}
@@ -57,26 +58,34 @@ async def _drives_in_use(node: Node) -> list[DriveInfo]:
 
 
 async def _give_up(context: AdminContext, request: api.GiveUpObject) -> None:
+    """Deletes an unreadable version, part of an upload, or record of either, as the request names it."""
     core = context.node.core
     version = request.version_id.strip()
     upload = request.upload_id.strip()
-    if bool(upload) != bool(request.part) or bool(version) == bool(upload or request.metadata):
+    is_part_half_named = bool(upload) != bool(request.part)
+    names_one_thing = bool(version) != bool(upload or request.metadata)
+    if is_part_half_named or not names_one_thing:
         raise ConfigError(
             "name a version, a part of an upload, or the metadata, as `storectl heal status` lists it"
         )
     bucket = await core.store.get_bucket(request.bucket)
     written_off = find_written_off(core.layout, core.layout_drives.find_dropped())
-    key = GivingUp(core.store, bucket, request.key.encode(), written_off)
-    ref = key.part_ref(UploadId(bytes.fromhex(upload)), request.part) if upload else key.key_ref
+    giving_up = GivingUp(core.store, bucket, request.key.encode(), written_off)
+    ref = (
+        giving_up.part_ref(UploadId(bytes.fromhex(upload)), request.part)
+        if upload
+        else giving_up.key_ref
+    )
     if request.metadata:
-        await key.delete_record(ref)
+        await giving_up.delete_record(ref)
     elif upload:
-        await key.delete_part(ref)
+        await giving_up.delete_part(ref)
     else:
-        await key.delete_version(version_of_text(version) or None)
+        await giving_up.delete_version(version_of_text(version) or None)
 
 
 async def _give_up_keys(context: AdminContext, request: api.GiveUpKeys) -> None:
+    """Gives up the ranges of keys that a drive has lost with pages of its index. It runs on the drive's node."""
     node = context.node
     named = find_known_drive(await known_drives(node), request.drive, node.core.me)
     if named.ref.node != node.core.me:
@@ -121,6 +130,7 @@ async def _throttle(
 
 
 async def _start_scrub(context: AdminContext, request: api.StartScrub) -> api.BackgroundState:
+    """Starts a scrub of the named drive, or of the whole store by raising a counter that all nodes watch."""
     node = context.node
     control = context.node.core.background
     if not request.drive:

@@ -28,7 +28,8 @@ async def _list_users(context: AdminContext, request: api.ListUsers) -> list[api
     if request.user is UNSET:
         users = await directory.users()
     else:
-        users = [named] if (named := await directory.find_user(request.user)) else []
+        named = await directory.find_user(request.user)
+        users = [named] if named else []
     ledgers = {account: await quotas.read(account) for account in {user.account for user in users}}
     names = {user.name for user in users}
     store = context.node.store
@@ -119,7 +120,8 @@ async def _list_keys(context: AdminContext, request: api.ListAccessKeys) -> list
     keys = context.node.directory.access_keys
     if request.key is UNSET:
         return [describe_key(context, key) for key in await keys.list()]
-    return [describe_key(context, named)] if (named := await keys.find(request.key)) else []
+    named = await keys.find(request.key)
+    return [describe_key(context, named)] if named else []
 
 
 async def _rotate_key(context: AdminContext, request: api.RotateAccessKey) -> api.NewKeyPair:
@@ -129,6 +131,7 @@ async def _rotate_key(context: AdminContext, request: api.RotateAccessKey) -> ap
 
 
 async def _rotate_root_key(context: AdminContext, request: api.RotateRootKey) -> api.NewRootKeyPair:
+    """Replaces the root key pair with a random one, or with the one that this node's configuration gives."""
     keyring = context.node.keyring
     if request.configured is True:
         pair = await keyring.adopt_given()
@@ -151,19 +154,23 @@ async def _switch_key(
 
 
 async def _compare_secret(context: AdminContext, request: api.CompareSecret) -> bool:
+    """Returns whether the request has the stored password of a user, secret of a key, or secret of a provider."""
     editor = context.node.directory.editor
     name = request.name
     if request.kind == "password":
         return await context.node.core.passwords.is_current(name, request.secret)
     if request.kind == "key":
-        sealed = (await editor.read(key_name(name), AccessKey))[0].sealed
+        key, _ = await editor.read(key_name(name), AccessKey)
+        sealed = key.sealed
     else:
         providers = await context.node.directory.providers()
         sealed = next(
             (provider.client_secret for provider in providers if provider.name == name), b""
         )
-    if not (sealed and editor.vault.can_open(sealed)):
-        return not request.secret and not sealed
+    if not sealed:
+        return not request.secret
+    if not editor.vault.can_open(sealed):
+        return False
     stored = editor.vault.unseal(sealed).secret_key
     return hmac.compare_digest(stored.encode(), request.secret.encode(errors="surrogatepass"))
 
@@ -204,6 +211,7 @@ async def _switch_encryption_key(
 async def _schedule_deletion(
     context: AdminContext, request: api.ScheduleEncryptionKeyDeletion
 ) -> int:
+    """Begins the waiting period of a key's deletion, unless this node's clock is in doubt, and returns its end."""
     core = context.node.core
     verdict = core.clock_verdict()
     if verdict.behind_ms != 0:

@@ -44,16 +44,19 @@ _OUTAGE = (
 )
 
 
-async def _move(context: AdminContext, request: _Request) -> api.IndexMoves:
+async def _plan_or_move(context: AdminContext, request: _Request) -> api.IndexMoves:
+    """Runs the request on the node that has the drives. While an index is being copied, it only reports that."""
     node = context.node
     host = context.find_node(request.node)
     known = await known_drives(node) if request.drives else []
     refs = [find_known_drive(known, name, host).ref for name in request.drives]
-    host, *others = {ref.node for ref in refs} or {host}
-    if others:
+    hosts = {ref.node for ref in refs}
+    if len(hosts) > 1:
         raise ConfigError(
             "these drives belong to several nodes: move the indexes of one node at a time"
         )
+    if hosts:
+        [host] = hosts
     if host != node.core.me:
         return await context.forward(
             host, replace(request, node="", drives=tuple(ref.drive.hex() for ref in refs))
@@ -64,13 +67,19 @@ async def _move(context: AdminContext, request: _Request) -> api.IndexMoves:
         return api.IndexMoves(
             node_name=name_of(node.layout, host), moves=[], warnings=[], activity=moving
         )
-    every = (drive.drive_id for drive in node.slots.drives if isinstance(drive.root, Path))
-    return await _advance(node, request, [ref.drive for ref in refs] or list(every))
+    chosen = [ref.drive for ref in refs]
+    if not chosen:
+        chosen = [drive.drive_id for drive in node.slots.drives if isinstance(drive.root, Path)]
+    return await _advance(node, request, chosen)
 
 
 async def _advance(node: Node, request: _Request, chosen: Sequence[DriveId]) -> api.IndexMoves:
+    """Plans where the indexes of the `chosen` drives belong, and returns the moves that are still pending.
+
+    For MoveIndexes, it also begins the first of them. Raises ConfigError if space is lacking or a risk is not accepted.
+    """
     core = node.core
-    places = await core.runtime.offload(partial(_measure_places, node, request))
+    directories = await core.runtime.offload(partial(_measure_directories, node, request))
     inventory = await core.rebalancer.take_inventory()
     statuses = inventory.statuses
     try:
@@ -82,23 +91,25 @@ async def _advance(node: Node, request: _Request, chosen: Sequence[DriveId]) -> 
         activity = "waiting for a busy drive to answer"
         return api.IndexMoves(node_name=name, moves=[], warnings=[], activity=activity)
     targets = choose_targets(
-        [statuses[drive] for drive in node.slots.by_id if drive in statuses], chosen, places
+        [statuses[drive] for drive in node.slots.by_id if drive in statuses], chosen, directories
     )
-    left = {
+    pending = {
         drive: target
         for drive, target in targets.items()
         if not is_in_place(statuses[drive], target)
     }
-    _check_space(node, inventory, drives, left)
+    _check_space(node, inventory, drives, pending)
     labels = label_disks(inventory, core.me, targets)
-    risks, moved = await _check_risks(node, request, inventory, targets, left, labels)
+    risks, moved_bytes = await _check_risks(node, request, inventory, targets, pending, labels)
     activity = ""
     if request.is_change():
         # The planner learns of a disk before an index arrives there, and forgets it only after the index has left.
-        due = {drive: label for drive, label in labels.items() if label or drive not in left}
-        await _record(node, due)
-        if left:
-            activity = await _begin_next(node, inventory, left, risks)
+        labels_to_record = {
+            drive: label for drive, label in labels.items() if label or drive not in pending
+        }
+        await _record_labels(node, labels_to_record)
+        if pending:
+            activity = await _begin_next(node, inventory, pending, risks)
     moves = [
         api.IndexMove(
             drive.hex(),
@@ -106,13 +117,13 @@ async def _advance(node: Node, request: _Request, chosen: Sequence[DriveId]) -> 
             target.directory if target else None,
             drives[drive].directory.free_pages.file_bytes,
         )
-        for drive, target in left.items()
+        for drive, target in pending.items()
     ]
     return api.IndexMoves(
         node_name=name_of(node.layout, core.me),
         moves=moves,
-        moved_bytes=moved,
-        warnings=risks + await core.runtime.offload(partial(_warn_of_system_disk, node, left)),
+        moved_bytes=moved_bytes,
+        warnings=risks + await core.runtime.offload(partial(_warn_of_system_disk, node, pending)),
         activity=activity,
     )
 
@@ -122,22 +133,22 @@ async def _check_risks(
     request: _Request,
     inventory: Inventory,
     targets: Targets,
-    left: Targets,
+    pending: Targets,
     labels: Mapping[DriveId, int],
 ) -> tuple[list[str], int]:
-    """Returns the risks of the moves that are `left`, and the bytes of shards that the planner moves because of them.
+    """Returns the risks of the `pending` moves, and the bytes of shards that the planner moves because of them.
 
     Raises ConfigError if there is a risk that the request does not accept.
     """
     risks = []
     moved_bytes = 0
-    if left and not request.back:
+    if pending and not request.back:
         judge = partial(judge_targets, inventory, targets, labels)
         is_dependent, moved_bytes = await node.core.runtime.offload(judge)
         if is_dependent:
             risks.append(DEPENDENCE)
     repaired = as_repaired(inventory.layout)
-    if any(describe_shortfall(repaired, {drive}) for drive in left):
+    if any(describe_shortfall(repaired, {drive}) for drive in pending):
         risks.append(_OUTAGE)
     if risks and not request.force:
         advice = "To accept the risk, use --force"
@@ -148,6 +159,10 @@ async def _check_risks(
 
 
 def _find_serving(node: Node, inventory: Inventory, drive: DriveId) -> LocalDrive:
+    """Returns a drive of this node.
+
+    Raises ConfigError if it is out of service, and UnavailableError if it is slow.
+    """
     serving = node.slots.by_id.get(drive)
     if not isinstance(serving, LocalDrive) or serving.state not in ANSWERING:
         raise ConfigError(
@@ -159,7 +174,7 @@ def _find_serving(node: Node, inventory: Inventory, drive: DriveId) -> LocalDriv
     return serving
 
 
-def _measure_places(node: Node, request: _Request) -> list[IndexStatus]:
+def _measure_directories(node: Node, request: _Request) -> list[IndexStatus]:
     """Returns the directories to which the indexes may go, or none for the way back. Blocking."""
     directories = node.slots.settings.index_directories
     files = node.slots.files
@@ -188,23 +203,26 @@ def _measure_places(node: Node, request: _Request) -> list[IndexStatus]:
     return [measured[path] for path in wanted]
 
 
-def _warn_of_system_disk(node: Node, left: Targets) -> list[str]:
+def _warn_of_system_disk(node: Node, pending: Targets) -> list[str]:
     """Names the targets that may be empty mount points, where a later mount would hide the indexes. Blocking."""
     system = node.slots.files.disk_id(Path("/"))
+    if system == 0:  # the disk is unknown
+        return []
     return [
         f"{directory} is on the system disk. If an SSD belongs there, mount it first"
         for directory in sorted(
-            {target.directory for target in left.values() if target and target.disk == system != 0}
+            {target.directory for target in pending.values() if target and target.disk == system}
         )
     ]
 
 
 def _check_space(
-    node: Node, inventory: Inventory, drives: Mapping[DriveId, LocalDrive], left: Targets
+    node: Node, inventory: Inventory, drives: Mapping[DriveId, LocalDrive], pending: Targets
 ) -> None:
+    """Raises ConfigError unless each destination has space for all pending indexes, beside its reserve."""
     settings = node.slots.settings
     needed = Counter[str]()
-    for drive, target in left.items():
+    for drive, target in pending.items():
         path = target.directory if target else str(drives[drive].root)
         needed[path] += drives[drive].directory.free_pages.file_bytes
         space = FreeSpace(
@@ -218,7 +236,8 @@ def _check_space(
             )
 
 
-async def _record(node: Node, labels: Mapping[DriveId, int]) -> None:
+async def _record_labels(node: Node, labels: Mapping[DriveId, int]) -> None:
+    """Stores in the layout which disk has the index of each drive (see `label_disks`), unless it says so already."""
     if any(label and drive not in node.layout.entries for drive, label in labels.items()):
         await node.core.rebalancer.list_drives()
     with suppress(WrongStepError):
@@ -227,18 +246,27 @@ async def _record(node: Node, labels: Mapping[DriveId, int]) -> None:
 
 
 async def _begin_next(
-    node: Node, inventory: Inventory, left: Targets, accepted: Sequence[str]
+    node: Node, inventory: Inventory, pending: Targets, accepted_risks: Sequence[str]
 ) -> str:
-    """Begins the first move unless it has to wait, and returns what is going on."""
-    drive, target = next(iter(left.items()))
-    if target and DEPENDENCE not in accepted:
-        now, then = (expect_index_disks(inventory, moves) for moves in ({}, {drive: target}))
+    """Begins the first pending move unless it has to wait, and returns a phrase that says what is going on.
+
+    Unless the operator has accepted the respective risk, a move waits until the shards are placed so that the store
+    survives the loss of the target's disk, and until the store can do without the drive during the copy.
+    """
+    drive, target = next(iter(pending.items()))
+    if target and DEPENDENCE not in accepted_risks:
+        disks_now = expect_index_disks(inventory, {})
+        disks_afterwards = expect_index_disks(inventory, {drive: target})
         layout = node.layout
-        if layout.has_moves or (depends_on_one(layout, then) and not depends_on_one(layout, now)):
+        if layout.has_moves or (
+            depends_on_one(layout, disks_afterwards) and not depends_on_one(layout, disks_now)
+        ):
             with trio.move_on_after(_WAIT_SECONDS):
                 await node.core.agreement.wait_changed()
             return "waiting until the planned moves of shards have ended (see `storectl cluster status`)"
-    obstacle = None if _OUTAGE in accepted else await node.core.maintenance.release_drive(drive)
+    obstacle = (
+        None if _OUTAGE in accepted_risks else await node.core.maintenance.release_drive(drive)
+    )
     if obstacle is not None:
         return f"drive {drive.hex()[:8]} cannot leave service yet: {obstacle.reason}"
     if not _describe_moving(node):
@@ -248,6 +276,7 @@ async def _begin_next(
 
 
 def _describe_moving(node: Node) -> str:
+    """Returns a phrase that names a drive of any node whose index is being copied, or an empty string."""
     for ref in node.core.rebalancer.known_drives():
         if node.core.layout_drives.drive(ref).state is DriveState.MOVING:
             return f"copying the index of drive {ref.drive.hex()[:8]}"
@@ -268,6 +297,6 @@ async def _wait_for_copy(node: Node) -> None:
 
 
 INDEX_OPERATIONS = (
-    AdminOperation(api.PlanIndexMoves, _move),
-    AdminOperation(api.MoveIndexes, _move),
+    AdminOperation(api.PlanIndexMoves, _plan_or_move),
+    AdminOperation(api.MoveIndexes, _plan_or_move),
 )

@@ -47,6 +47,7 @@ async def _get_layout(context: AdminContext, _: api.GetLayout | api.ApplyLayout)
 
 
 def _describe_holders(layout: Layout, names: NodeNames) -> api.SetInfo:
+    """Describes each drive that holds positions, with the fraction of the partitions in which it has one."""
     partitions = layout.partitions
     held = defaultdict[DriveRef, list[Position]](list)
     positions = [position for partition in partitions for position in partition.positions]
@@ -89,6 +90,7 @@ async def _plan(context: AdminContext, request: PlanLayout) -> LayoutPlan:
 
 
 async def _apply(context: AdminContext, request: api.ApplyLayout) -> api.LayoutInfo:
+    """Enters all new drives in the layout, after which the rebalancer moves data to them."""
     core = context.node.core
     await core.peers.refresh_drives()
     await core.rebalancer.list_drives()
@@ -97,6 +99,7 @@ async def _apply(context: AdminContext, request: api.ApplyLayout) -> api.LayoutI
 
 @rechecking
 async def _plan_code(context: AdminContext, request: PlanCode | ChangeCode) -> CodePlan:
+    """Checks and forecasts a change of the erasure code. For ChangeCode, it also begins the change."""
     core = context.node.core
     profile = parse_profile(request.code)
     await core.peers.refresh_drives()

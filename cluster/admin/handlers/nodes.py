@@ -133,6 +133,7 @@ async def _revoke(
 async def _retire(
     context: AdminContext, request: api.PlanNodeRetirement | api.RetireNode
 ) -> api.NodeRetirement:
+    """Checks that the store can do without a node. For RetireNode, it also marks the node as draining."""
     node = context.node
     target = context.find_node(request.node)
     progress = describe_node_retirement(node, target)
@@ -143,7 +144,7 @@ async def _retire(
     if isinstance(request, api.PlanNodeRetirement) and request.whole_machine:
         machines = node.layout.machines
         targets = [other for other, machine in machines.items() if machine == machines[target]]
-    checked = node.layout
+    checked = node.layout  # the change is refused if the layout loses drives after this one
     # Another change may count on the drives of a node that is still empty.
     is_changing = checked.code_change or len(usable_drives(checked)) < len(checked.drives)
     has_drives = any(entry.node == target for entry in usable_drives(checked))
@@ -169,6 +170,7 @@ async def _cancel_retirement(
 
 
 async def _check_stop(context: AdminContext, request: api.CheckNodeStop) -> api.StopVerdict:
+    """Returns whether the named node, machine or zone may stop now. By default, it checks this node."""
     node = context.node
     targets = [context.node.core.me]
     if request.zone:
@@ -207,6 +209,7 @@ async def _set_maintenance(
 
 
 def _describe_stop(node: Node, target: NodeId, obstacle: Obstacle | None) -> api.StopVerdict:
+    """Returns the verdict on a stop of `target`, which is allowed if there is no obstacle."""
     return api.StopVerdict(
         node=target,
         name=name_of(node.layout, target),

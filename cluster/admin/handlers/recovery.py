@@ -18,6 +18,7 @@ from cluster.healing.settings import span_of
 from cluster.layout.document import Layout
 from cluster.layout.names import node_names
 from cluster.layout.partitions import SYSTEM, KeySpace
+from cluster.layout.position_set import PositionSet
 from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_remaining_steps
 from cluster.node.running import Node
@@ -36,6 +37,7 @@ _PAGE_OBJECTS = 1000
 
 
 async def _plan(context: AdminContext, _: api.PlanRecovery) -> api.RecoveryPlan | None:
+    """Returns the plan of a forced recovery, or None if one has been forced already and only needs to be finished."""
     try:
         planned, statuses = await prepare_recovery(context.node.core)
     except QuorumExistsError:
@@ -81,32 +83,35 @@ def _describe_plan(
 def describe_risks(layout: Layout, planned: ForcedRecovery) -> list[api.AffectedSet]:
     """Describes the system set, and then the objects by the partition that loses the most. Pure."""
 
-    def rate(row: api.AffectedSet) -> tuple[int, int]:
+    def severity(row: api.AffectedSet) -> tuple[int, int]:
+        """Orders partitions by what may be undone, and then by how few of their drives survive."""
         return list(Risk).index(Risk(row.may_undo)), -row.surviving
 
     describe = partial(_describe_partition, layout, planned)
-    return [describe(SYSTEM), max(map(describe, layout.by_id), key=rate)]
+    return [describe(SYSTEM), max(map(describe, layout.by_id), key=severity)]
 
 
 def _describe_partition(
     layout: Layout, planned: ForcedRecovery, partition: PartitionId
 ) -> api.AffectedSet:
+    """Returns how many drives of a partition survive, and what the recovery may undo in it."""
     voters = voters_of(layout, partition)
     survivors = planned.survivors
-    read = voters.electorate.read
+    read_group = voters.electorate.read
+    surviving = PositionSet(voters.bitmap(survivors.drives))
+    intact = PositionSet(voters.bitmap(survivors.intact - survivors.damaged))
     return api.AffectedSet(
         set="system" if partition == SYSTEM else 0,
         drives=len(voters.refs),
-        surviving=voters.bitmap(survivors.drives).bit_count(),
-        intact_voters=(
-            voters.bitmap(survivors.intact - survivors.damaged) & read.members
-        ).bit_count(),
-        read_quorum=read.needed,
+        surviving=len(surviving),
+        intact_voters=len(intact & PositionSet(read_group.members)),
+        read_quorum=read_group.needed,
         may_undo=planned.risks[partition].value,
     )
 
 
 def _fingerprint(planned: ForcedRecovery) -> str:
+    """Returns a hash of the survivors, by which a later request proves that the operator has seen this plan."""
     survivors = planned.survivors
     groups = (survivors.nodes, survivors.drives, survivors.rolled_back, survivors.damaged)
     return blake2b(repr([sorted(group) for group in groups]).encode(), digest_size=8).hexdigest()
@@ -126,28 +131,29 @@ async def _plan_again(node: Node, fingerprint: str) -> ForcedRecovery:
 async def _list_undecodable(
     context: AdminContext, request: api.ListUndecodableObjects
 ) -> api.UndecodablePage:
+    """Returns one page of the versions that have too few shards on the surviving drives."""
     node = context.node
     planned = await _plan_again(node, request.survivors)
     if request.set != KeySpace.OBJECTS:
         raise NotFoundError("set", str(request.set))
     survey = Survey(node.registers, node.layout, node.core.layout_drives, planned.survivors.drives)
     start: RowKey | None = RowKey(bytes.fromhex(request.start)) or span_of(KeySpace.OBJECTS)[0]
-    found = list[Undecodable]()
+    undecodable = list[Undecodable]()
     deadline = trio.current_time() + _PAGE_SECONDS
-    while start is not None and len(found) < _PAGE_OBJECTS and trio.current_time() < deadline:
+    while start is not None and len(undecodable) < _PAGE_OBJECTS and trio.current_time() < deadline:
         more, start = await survey.check_page(start)
-        found += more
-    names = await survey.bucket_names() if found else {}
+        undecodable += more
+    bucket_names = await survey.bucket_names() if undecodable else {}
     objects = [
         api.UndecodableVersion(
-            bucket=names[bucket_of(version.owner)],
+            bucket=bucket_names[bucket_of(version.owner)],
             key=object_key(version.owner).decode(errors="replace"),
             version_id=version_text(version.version_id) if version.version_id else None,
             shards=version.shards,
             needed=version.needed,
         )
-        for version in found
-        if bucket_of(version.owner) in names  # otherwise the bucket has been deleted
+        for version in undecodable
+        if bucket_of(version.owner) in bucket_names  # otherwise the bucket has been deleted
     ]
     return api.UndecodablePage(objects, next=None if start is None else start.hex())
 
@@ -163,6 +169,7 @@ async def _finish(context: AdminContext, _: api.FinishRecovery) -> api.RecoveryS
 
 
 async def _resume_gc(context: AdminContext, _: api.ResumeGarbageCollection) -> api.RecoverySteps:
+    """Resumes garbage collection, after it has restored the references to shared data that may have been undone."""
     node = context.node
     if node.layout.is_gc_paused:
         for bucket in await node.store.list_buckets():

@@ -40,16 +40,19 @@ async def _get_status(context: AdminContext, _: object) -> api.SecretsStatus:
 
 
 def _describe(core: Core, rotation: Rotation) -> api.RotationStatus:
+    """Describes a rotation in progress. Operators see two of the stored steps as two steps each."""
     problems = dict(rotation.problems)
     awaited = [
         api.AwaitedNode(name_of(core.layout, node), core.is_up(node), problems.get(node, ""))
         for node in rotation.waits_for(core.layout.members)
     ]
-    step = rotation.step
-    if step == "prepare":
-        shown: api.RotationStep = "distribute" if awaited or rotation.has_backup else "backup"
+    shown: api.RotationStep
+    if rotation.step == "prepare":
+        shown = "distribute" if awaited or rotation.has_backup else "backup"
+    elif rotation.step == "confirm" and rotation.is_confirmed:
+        shown = "drop"
     else:
-        shown = "drop" if step == "confirm" and rotation.is_confirmed else step
+        shown = rotation.step
     new: dict[api.SecretName, bytes] = {
         "master-key": rotation.new_key,
         "authority": rotation.new_authority,
@@ -93,6 +96,7 @@ async def _cancel(context: AdminContext, request: api.CancelRotation) -> api.Sec
 
 
 async def _export(context: AdminContext, _: api.ExportMasterKeys) -> list[bytes]:
+    """Returns the current master key, followed by the one that a rotation is introducing, if any."""
     await trio.lowlevel.checkpoint()
     keys = context.node.core.vault.keys
     return [keys.current, *filter(None, [keys.pending])]

@@ -53,6 +53,7 @@ def report_settings(config: Config) -> list[api.SettingInForce]:
 
 
 def _as_toml(value: Any, censor: Callable[[str], str]) -> str:
+    """Formats a value as TOML, passing its text through `censor`. Text within a table is hidden altogether."""
     if isinstance(value, Mapping):
         pairs = (
             f"{name} = {_as_toml(member, lambda _: _HIDDEN)}" for name, member in value.items()

@@ -21,7 +21,7 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.tier_reports import describe_tier_scrubs, find_copy_state
 from cluster.admin.unreadable import find_unreadable, with_unreadable
 from cluster.base.errors import NotFoundError, StorageFullError, UnavailableError
-from cluster.base.ids import DriveId, PartitionId, RowKey
+from cluster.base.ids import DriveId, RowKey
 from cluster.base.supervision import run_together
 from cluster.drives.drive import FULL, STAGING, VOTING, Drive, DriveError, DriveStatus
 from cluster.drives.shared_space import divide_shared_space
@@ -29,6 +29,7 @@ from cluster.erasure.rotation import shard_positions
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import Layout
 from cluster.layout.partitions import Code, Partition
+from cluster.layout.position_set import PositionSet
 from cluster.layout.quorum import data_shards
 from cluster.node.running import Node
 from cluster.objects.sharing.references import read_shared_parts
@@ -38,7 +39,7 @@ from cluster.register.records import Part, decode_parts
 from cluster.topology.remaining import RemainingTolerance, count_missing_shards, remaining_tolerance
 
 _SEARCH_SECONDS = 3.0  # for unreadable objects; GetRepairStatus searches longer
-_Unreadable = tuple[list[UnreadableObject], bool]  # and whether these are all
+_Unreadable = tuple[list[UnreadableObject], bool]  # the objects, and whether they are all
 
 
 async def _get_status(context: AdminContext, _: api.GetClusterStatus) -> api.ClusterStatus:
@@ -138,8 +139,11 @@ async def _read_registers(
 
 
 async def _search_unreadable(node: Node, remaining: RemainingTolerance) -> _Unreadable:
-    """The repair queues can be long, so they are searched only if too few drives are complete, or a repair fails."""
-    if remaining.read_drives == -1:
+    """Searches briefly for unreadable objects.
+
+    The repair queues can be long, so they are searched only if too few drives are complete, or a repair fails.
+    """
+    if remaining.read_drives == -1:  # reads fail anyway
         return [], False
     with_shards = remaining.read_drives is None or bool(node.core.repair.count.lost)
     return await find_unreadable(node.core, _SEARCH_SECONDS, with_shards=with_shards)
@@ -150,15 +154,14 @@ def _describe_health(node: Node, layout: Layout, drives: Sequence[DriveStatus]) 
     code = layout.code
     partitions = layout.representatives
     members = {ref.drive for ref in layout.holders}
-    refusals = (_find_refusal(node, partition.id) for partition in partitions)
-    refusal, is_full = next(((text, full) for text, full in refusals if text), ("", False))
-    counts = remaining_tolerance(
+    refusal, is_full = _find_refusal(node, partitions)
+    tolerance = remaining_tolerance(
         layout, drives, objects_only=True, can_read=node.waits is None, can_write=not refusal
     )
     # One object may use all the free space of a shared file system. In the long run, its drives divide that space.
-    whole = {drive.drive: drive for drive in drives}
+    with_whole_space = {drive.drive: drive for drive in drives}
     shares = divide_shared_space([drive for drive in drives if drive.drive in members])
-    divided = {drive.drive: drive for drive in shares}
+    with_divided_space = {drive.drive: drive for drive in shares}
     loads = _find_loads(layout)
     return api.SetHealth(
         set=0,
@@ -168,12 +171,14 @@ def _describe_health(node: Node, layout: Layout, drives: Sequence[DriveStatus]) 
         can_write=not refusal,
         is_full=is_full,
         largest_object_bytes=min(
-            _find_room(code, partition, whole, {}) for partition in partitions
+            _find_free_bytes(code, partition, with_whole_space, {}) for partition in partitions
         ),
         total_bytes=_find_capacity(code, shares, loads),
-        free_bytes=min(_find_room(code, partition, divided, loads) for partition in partitions),
+        free_bytes=min(
+            _find_free_bytes(code, partition, with_divided_space, loads) for partition in partitions
+        ),
         refusal=refusal,
-        tolerates=api.FaultTolerance(**asdict(counts)),
+        tolerates=api.FaultTolerance(**asdict(tolerance)),
     )
 
 
@@ -196,15 +201,17 @@ def _find_capacity(
         for drive in drives
         if drive.drive in loads and drive.usage is not None
     )
-    return code.k * min(filter(None, sizes), default=0) or None
+    smallest = min(filter(None, sizes), default=None)
+    return None if smallest is None else code.k * smallest
 
 
-def _find_refusal(node: Node, partition: PartitionId) -> tuple[str, bool]:
-    """Returns why a PUT to a partition would be refused, or an empty string, and whether it is out of space."""
+def _find_refusal(node: Node, partitions: Sequence[Partition]) -> tuple[str, bool]:
+    """Returns why a PUT to one of the partitions would be refused, or "", and whether the cause is a lack of space."""
     if node.waits is not None:
         return node.waits.reason, False
     try:
-        node.store.check_put(partition)
+        for partition in partitions:
+            node.store.check_put(partition.id)
     except StorageFullError as error:
         return str(error), True
     except UnavailableError as error:
@@ -212,15 +219,16 @@ def _find_refusal(node: Node, partition: PartitionId) -> tuple[str, bool]:
     return "", False
 
 
-def _find_room(
+def _find_free_bytes(
     code: Code,
     partition: Partition,
     statuses: Mapping[DriveId, DriveStatus],
     loads: Mapping[DriveId, float],
 ) -> int:
-    """Returns how many bytes of objects fit until a partition is full, if each drive fills at the rate of its load.
+    """Returns how many bytes of objects fit until a partition is full.
 
-    Without `loads`, that is the size of the largest object that the partition can store now.
+    `loads` has the fraction of the objects of which each drive gets a shard. If it is empty, the result is the size of
+    the largest single object that the partition can store now.
     """
     positions = partition.positions[: code.n]
     drives = [statuses[position.drive] for position in positions if position.drive in statuses]
@@ -231,15 +239,18 @@ def _find_room(
     )
     full = sum(drive.state in FULL for drive in drives)
     lost = partition.count_lost(code)
-    sizes = (  # each drive that is too small for its shard counts as full
-        space
-        * (data_shards(code.k, code.m, live=len(spaces) - small, full=full + small, lost=lost) or 0)
-        for small, space in enumerate(spaces)
-    )
+    # Each drive's space is tried as the size of a shard. The drives with less then count as full, and each full drive
+    # costs a data shard.
+    sizes = []
+    for too_small, shard_bytes in enumerate(spaces):
+        live = len(spaces) - too_small
+        k = data_shards(code.k, code.m, live=live, full=full + too_small, lost=lost)
+        sizes.append(shard_bytes * (k or 0))
     return max(sizes, default=0)
 
 
 async def _inspect_object(context: AdminContext, request: api.InspectObject) -> api.ObjectPlacement:
+    """Returns the current version of a key, and the drive and state of each of its shards. Raises NotFoundError."""
     node = context.node
     key = request.key.encode()
     bucket = await node.store.get_bucket(request.bucket)
@@ -252,9 +263,10 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
     if live is None:
         raise NotFoundError("key", request.key)
     parts = live.parts
-    if live.body is not None and live.body.count:
+    if live.body is not None and live.body.count:  # the list of parts is stored beside the record
         data = reading.bodies.get(live.body.id) or await node.registers.read_body(ref, live.body)
         parts = decode_parts(data) if data is not None else ()
+    # A deduplicated part only refers to its data, so the shared part describes the shards.
     shared = await read_shared_parts(node.store.context, parts)
     parts = tuple(
         part
@@ -290,7 +302,7 @@ async def _describe_part(node: Node, row: RowKey, part: Part) -> api.PartPlaceme
         api.ShardInfo(
             position=position,
             drive=drive.drive_id.hex(),
-            staged_at_commit=bool(part.staged >> position & 1),
+            staged_at_commit=position in PositionSet(part.staged),
             state=await _find_shard_state(drive, part, position),
             parity=position in shard_positions(part.codec, part.k + part.m)[part.k :],
         )

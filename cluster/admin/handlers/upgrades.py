@@ -14,6 +14,7 @@ from cluster.topology.changes.members import raise_feature_level
 
 
 async def _plan(context: AdminContext, request: api.PlanUpgrade) -> api.UpgradePlan:
+    """Asks every node for its version, and returns the answers with the highest feature level that any has seen."""
     core = context.node.core
 
     async def answer_here() -> api.UpgradePlan:
@@ -27,6 +28,7 @@ async def _plan(context: AdminContext, request: api.PlanUpgrade) -> api.UpgradeP
 
 
 async def _upgrade(context: AdminContext, request: api.UpgradeCluster) -> api.UpgradePlan:
+    """Raises the feature level if every node answers and supports it, except those that are named as lost."""
     # The layout only shows what a node has last run, and a node may have been downgraded since.
     core = context.node.core
     level = request.feature_level

@@ -38,6 +38,7 @@ class VitalsHandler:
         return api.VitalsReport(drives=drives, unreachable=unreachable)
 
     async def _sample(self, node: Node) -> api.VitalsReport:
+        """Returns the vitals of this node's drives. A drive that does not answer in time has no repair progress."""
         drives = node.slots.drives
         queues = dict[DriveId, int | None]()
 
