@@ -36,11 +36,15 @@ class Activation(msgspec.Struct, frozen=True):
     state: StateDirectory
     runtime: Runtime
     files: FileOps
-    bootstrap: int
+    bootstrap: int  # the value of --bootstrap, or 0 if it was not given
     admission: Admission | None  # set if the node is joining or bootstrapping a cluster
 
     async def attempt(self) -> bool:
-        """Makes the first attempt, and returns whether it succeeded. Raises as `open_node` does."""
+        """Makes the first attempt, and returns whether it succeeded. If not, `Node.waits` says why.
+
+        Raises ConfigError if an operator has to act, and QuorumError if a new single-node store has too few working
+        drives.
+        """
         node = self.node
         # Wait for the peers before listening. Clients then go to other nodes, which is better than a 503 from this one.
         await node.core.wait_quorum(_PEERS_SECONDS)
@@ -74,7 +78,7 @@ class Activation(msgspec.Struct, frozen=True):
         node.restored_copy = await finish_restore(node.core, node.slots) or node.restored_copy
         await wait_for_journal(node.slots)
         await node.suspicion.settle()
-        await self.runtime.offload(self._record)
+        await self.runtime.offload(self._record_start)
         node.open_joining()
         if node.core.excluded.is_set():
             raise UnavailableError(EXCLUDED)
@@ -83,7 +87,8 @@ class Activation(msgspec.Struct, frozen=True):
         node.waits = None
         node.core.gateways.wake()
 
-    def _record(self) -> None:
+    def _record_start(self) -> None:
+        """Records in the state directory and on the drives that a start has finished. Blocking."""
         write_node_record(self.node.plan, self.state, self.bootstrap)
         mark_formed(self.node.plan, self.files)
         forget_admission(self.state)

@@ -54,15 +54,17 @@ class _StoredClock(msgspec.Struct, frozen=True):
 
     wall_ms: int  # the last known date
     jumped_ms: int  # the sum of `jumps`
-    jumps: list[ForwardJump] | None = None
-    changes: tuple[OffsetChange, ...] = ()
+    jumps: list[ForwardJump] | None = None  # None in a file of version 1.3
+    changes: tuple[OffsetChange, ...] = ()  # this and `sample` are the state of the ClockHistory
     sample: ClockSample | None = None
     is_behind: bool = False  # the clock showed an earlier date than `wall_ms`, or was not set
 
     def is_outdated_by(self, present: "_StoredClock") -> bool:
         """Returns whether more has changed than that a little time has passed."""
+        elapsed_ms = present.wall_ms - self.wall_ms
+        is_date_current = -MAX_SKEW_MS <= elapsed_ms < _DATE_STORED_EVERY_MS
         return (
-            not -MAX_SKEW_MS <= present.wall_ms - self.wall_ms < _DATE_STORED_EVERY_MS
+            not is_date_current
             or present.jumped_ms != self.jumped_ms
             or present.is_behind != self.is_behind
             or present.changes != self.changes
@@ -71,7 +73,7 @@ class _StoredClock(msgspec.Struct, frozen=True):
 
 
 def explain_doubt(layout: Layout, node: NodeId, verdict: ClockVerdict) -> ClockVerdict:
-    """Completes the `doubt` in a result of `judge_clock` to the message for operators and clients."""
+    """Returns a verdict of `judge_clock` whose `doubt` also names the node, and says what it refrains from."""
     if not verdict.doubt:
         return verdict
     if verdict.ahead_ms is not None:
@@ -151,7 +153,7 @@ class ClockWatch:
     def history(self) -> ClockHistory:
         """Returns the history of this node's clocks up to now."""
         own = self.own()
-        if own.jumped_ms >= 0:
+        if own.jumped_ms >= 0:  # a clock that has jumped back is not recorded
             wall_ms = self._runtime.steady_ms() + own.offset_ms
             self._history.observe(self._hybrid.tick().hlc, wall_ms)
         return self._history
@@ -185,10 +187,15 @@ class ClockWatch:
                     await self._store()
 
     def _offset_ms(self) -> int:
+        """Returns the wall clock minus the steady clock, which changes only when the wall clock is set or drifts."""
         return self._runtime.wall_ms() - self._runtime.steady_ms()
 
     def _share_doubt(self, peers: Mapping[NodeId, ClockReading]) -> None:
-        """Takes over a jump of the majority that this node has missed, because it has started with the new time."""
+        """Distrusts this clock if it shows the same time as a majority of clocks that have jumped.
+
+        A node that has started after such a jump has not seen it. The check runs whenever a peer is heard for the first
+        time.
+        """
         if self._met.issuperset(peers):
             return
         self._met.update(peers)
@@ -198,19 +205,24 @@ class ClockWatch:
             self._detector.doubt(size_ms, self._runtime.steady_ms())
 
     def _accept_if_confirmed(self) -> None:
-        """A peer that has started after a jump of the majority confirms nothing: it may have the same time server."""
+        """Accepts a jump of this clock as a correction if the clocks of the peers confirm the new time.
+
+        If a majority has jumped together, a peer that has started afterwards confirms nothing, because it may have the
+        same faulty time server.
+        """
         own = self.own()
         peers = self._read_peers()
+        # A peer is a witness if it was heard before this clock jumped, or has noticed a jump of its own.
         self._witnesses = {
             peer
             for peer, clock in peers.items()
             if peer in self._witnesses or clock.jumped_ms or not own.jumped_ms
         }
-        nodes = len(self._layout().nodes)
-        others = list(peers.values())
-        if find_common_jump_ms(own, [own, *others], nodes):
-            others = [peers[peer] for peer in self._witnesses]
-        if own.jumped_ms and is_confirmed(own, others, nodes):
+        node_count = len(self._layout().nodes)
+        confirming = list(peers.values())
+        if find_common_jump_ms(own, [own, *confirming], node_count):
+            confirming = [peers[peer] for peer in self._witnesses]
+        if own.jumped_ms and is_confirmed(own, confirming, node_count):
             self._detector.accept(own.offset_ms, self._runtime.steady_ms())
 
     def _read_peers(self) -> dict[NodeId, ClockReading]:
@@ -219,6 +231,7 @@ class ClockWatch:
         return {peer: clock for peer in peers if (clock := self._peer_clock(peer)) is not None}
 
     def _restore(self, stored: _StoredClock) -> None:
+        """Continues the detection of jumps and the history from what the previous process has stored."""
         jumps = stored.jumps
         if jumps is None:
             jumps = [ForwardJump(stored.jumped_ms, stored.wall_ms)]
@@ -235,6 +248,7 @@ class ClockWatch:
     def _record_correction_while_stopped(self, stored: _StoredClock) -> None:
         """Treats the apparent downtime as a correction, because the clock was behind when the node stopped."""
         last = stored.sample or ClockSample(stored.wall_ms, 0)
+        # The date is stored periodically, so the node has stopped at most one period after the stored one.
         latest_stop_ms = stored.wall_ms - last.offset_ms + _DATE_STORED_EVERY_MS
         stop_ms = min(latest_stop_ms, self._hybrid.tick().hlc)
         self._history = ClockHistory(stored.changes, last)

@@ -33,6 +33,7 @@ from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout, describe_partition
 from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
+from cluster.layout.position_set import PositionSet
 from cluster.membership.addresses import AddressBook
 from cluster.membership.gossip import Gossip
 from cluster.metadata.commit import RegisterSettings
@@ -227,7 +228,7 @@ class Coordinator(abc.ABC):
             electorate = members.electorate
             if electorate.cannot_accept(unable):
                 lacking = "read and write" if electorate.read.is_lost(unable) else "write"
-                voting = (electorate.read.members & ~unable).bit_count()
+                voting = len(PositionSet(electorate.read.members) - PositionSet(unable))
                 name = describe_partition(layout, partition)
                 return (
                     f"{name}: {lacking} quorum lost ({voting} of {len(members.drives)} drives vote)"
@@ -244,8 +245,10 @@ class Coordinator(abc.ABC):
             for drive in drives
             if drive.state not in ANSWERING
         ]
-        more = len(reasons) - _FAULTS_SHOWN
-        return "; ".join(reasons[:_FAULTS_SHOWN]) + (f"; and {more} more" if more > 0 else "")
+        shown = reasons[:_FAULTS_SHOWN]
+        if len(reasons) > _FAULTS_SHOWN:
+            shown.append(f"and {len(reasons) - _FAULTS_SHOWN} more")
+        return "; ".join(shown)
 
     def drop_caches(self) -> None:
         """Frees the memory of all caches."""
@@ -254,7 +257,7 @@ class Coordinator(abc.ABC):
             drive.drop_caches()
 
     def _is_told(self, peer: NodeId) -> bool:
-        """Returns whether another process watches the peer for this one."""
+        """Returns whether another process watches the peer, so that this one need not ping it. Gateways override it."""
         del peer
         return False
 
@@ -284,4 +287,5 @@ class Coordinator(abc.ABC):
         return RemoteDrive(node, drive_id, position=position)
 
     def _layout_copies(self) -> list[LayoutCopy]:
+        """Returns the copies of the layout that the open drives of this process keep."""
         return [drive.layout for drive in self._own().values() if drive.layout is not None]

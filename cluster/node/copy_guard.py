@@ -2,6 +2,10 @@
 
 The process that answers at the node's address is the node. If none answers there, another one may take its place if
 its drives have every commit that this node knows of, or if the operator has declared that the original is gone.
+
+To find out who answers at the address, a node gives each connecting process a *challenge*, which is a random number,
+and then asks at the address whether that number has arrived there. A process answers with a *claim*, which also lists
+the last commits of its drives. The *watermarks* of a node are the last commits that this node has seen of its drives.
 """
 
 from collections import OrderedDict
@@ -49,13 +53,15 @@ class NodeTakenOver(msgspec.Struct, frozen=True):
 
 def are_current(claim: Claim, seen: Watermarks) -> bool:
     """Returns whether the claimed drives have made the last commits that a peer has seen of their node."""
-    known = claim.drives.keys() & seen.keys()
-    if not known:
-        return not seen
-    return all(
-        dict(claim.drives[drive]).get(seen[drive].incarnation, -1) >= seen[drive].durable
-        for drive in known
-    )
+    common_drives = claim.drives.keys() & seen.keys()
+    if not common_drives:
+        return not seen  # any drives will do for a node of which nothing was seen
+    for drive in common_drives:
+        watermark = seen[drive]
+        last_commit = dict(claim.drives[drive]).get(watermark.incarnation)
+        if last_commit is None or last_commit < watermark.durable:
+            return False
+    return True
 
 
 class CopyGuard:
@@ -78,7 +84,7 @@ class CopyGuard:
         self._seen = seen
         self._runtime = runtime
         self._process = process
-        self.takes_over_from = ""  # see Claim
+        self.takes_over_from = ""  # the address of an original that the operator has declared gone
         self._challenges = OrderedDict[int, None]()  # those that this node has answered
         # Why each process was refused. A running copy commits, too, and may come to look current.
         self._refused = OrderedDict[tuple[NodeId, int, str], str]()
@@ -90,22 +96,26 @@ class CopyGuard:
         """Answers a challenge that this process or one of its gateways was given."""
         await trio.lowlevel.checkpoint()
         _remember(self._challenges, challenge, None, _MAX_CHALLENGES)
-        return self._describe(challenge)
+        return self._make_claim(challenge)
 
     def answer(self, asker: NodeId, challenge: int) -> Claim:
-        """Tells a peer whether it has given the challenge to this node. A challenge of 0 only asks for the claim."""
+        """Returns this node's claim for a peer that asks at its address whether a challenge has arrived here.
+
+        The claim repeats the challenge only if it has. Otherwise a copy of this node has received it, which is
+        reported. A challenge of 0 only asks for the claim.
+        """
         if challenge in self._challenges:
-            return self._describe(challenge)
+            return self._make_claim(challenge)
         if challenge:
             origin = f"node {name_of(self._addresses.layout(), asker)} has reported it"
             self._report(self._me, origin, f"{A_COPY} of this node")
-        return self._describe(0)
+        return self._make_claim(0)
 
     def note_probe(self, host: str) -> None:
         """Reports a copy that has looked for this node before starting."""
         self._report(self._me, f"it connects from {host}", f"{A_COPY} of this node")
 
-    def _describe(self, challenge: int) -> Claim:
+    def _make_claim(self, challenge: int) -> Claim:
         drives: dict[bytes, tuple[tuple[int, int], ...]] = {
             drive_id: drive.incarnations.history
             for drive_id, drive in self._own().items()
@@ -118,14 +128,17 @@ class CopyGuard:
     async def admit(
         self, node: NodeId, host: str, challenge: MakeClaim, ask: AskNode
     ) -> Claimant | None:
-        """Judges a client with the keys of `node`. Returns None if it is acceptable, but has only inquired.
+        """Judges a client that connects from `host` with the keys of `node`.
+
+        `challenge` sends a challenge to the client, and `ask` asks at an address whether it has arrived there. Returns
+        None if the client is acceptable, but only wanted the verdict.
 
         Raises:
             CopyError: It is a copy.
             PeerDownError: It has not answered the challenge.
         """
         seen = self._seen(node)  # taken first, because a ping may overtake the claim
-        number = self._runtime.rng.getrandbits(63) | 1
+        number = self._runtime.rng.getrandbits(63) | 1  # 0 means no challenge
         claim = await challenge(number)
         address = self._addresses.address_of(node)
         answer = await ask(node, address, number) if address else None
@@ -149,7 +162,10 @@ class CopyGuard:
     def _check_newcomer(
         self, node: NodeId, host: str, claim: Claim, seen: Watermarks, *, is_running: bool
     ) -> None:
-        """Raises CopyError unless a process that does not answer at the node's address may take the node's place."""
+        """Raises CopyError unless a process that does not answer at the node's address may take the node's place.
+
+        `is_running` says that another process answers there. That one is then the original, and cannot be displaced.
+        """
         address = self._addresses.address_of(node)
         process = (node, claim.process, host)
         reason = self._refused.get(process, "")
@@ -159,7 +175,8 @@ class CopyGuard:
             reason = f"{A_COPY} whose drives lack commits of the original at {address}"
         if not reason:
             return
-        if is_running or claim.takes_over_from != address:
+        is_authorized_takeover = not is_running and claim.takes_over_from == address
+        if not is_authorized_takeover:
             _remember(self._refused, process, reason, _MAX_COPIES)
             self._report(node, f"it connects from {host}", reason)
             raise CopyError(reason)
@@ -190,6 +207,7 @@ class CopyGuard:
 
 
 def _remember(recent: OrderedDict[_K, _V], key: _K, value: _V, limit: int) -> None:
+    """Stores an entry as the newest, and drops the oldest if there are more than `limit`."""
     recent[key] = value
     recent.move_to_end(key)
     if len(recent) > limit:

@@ -52,7 +52,11 @@ class CopySuspicion:
     async def examine(
         self, last_paths: Mapping[DriveId, DriveLocation], *, is_enabled: bool
     ) -> None:
-        """Compares the drives with their records. `last_paths` is the list in the state directory."""
+        """Sets `sign_of_copy` if the drives seem to have been copied or moved since they last recorded where they are.
+
+        `last_paths` are the paths of the last start, from the state directory. They stand in if no drive has a record.
+        `is_enabled` is the setting node.suspect_copies.
+        """
         self._hardware = await self._core.runtime.offload(list_hardware_addresses)
         if not is_enabled:
             return
@@ -70,7 +74,8 @@ class CopySuspicion:
                 recorded[root] = record
         known = recorded or self._infer_records(last_paths, present)
         self._core.outbound.sign_of_copy = find_move(known, present)
-        if self._core.outbound.sign_of_copy and not recorded:  # this start overwrites `last_paths`
+        if self._core.outbound.sign_of_copy and not recorded:
+            # This start overwrites `last_paths`, so the drives have to keep the evidence for the next one.
             await on_all_drives(list(known), lambda root: write_whereabouts(root, known[root]))
 
     def _infer_records(
@@ -79,7 +84,7 @@ class CopySuspicion:
         """Returns what is known of drives that have no record of their whereabouts, such as new ones."""
         plan = self._slots.plan
         if plan.is_new and self._core.layout.nodes[0].node != plan.node:
-            # The node may have joined a copy, which must not be cleared by that.
+            # The node may have joined a copy, and would lift its suspicion. So it begins as a suspect itself.
             return dict.fromkeys(present, Whereabouts(path=""))
         return {
             slot.path: Whereabouts(path=str(last_paths.get(slot.member.drive, slot.member.path)))
@@ -88,7 +93,7 @@ class CopySuspicion:
         }
 
     async def settle(self) -> None:
-        """Records the whereabouts of the drives, unless the node is under a suspicion that no peer lifts."""
+        """Lifts a suspicion if an unsuspected peer is up. Without a suspicion, it records where the drives are."""
         if not self._core.outbound.sign_of_copy:
             await self._record()
         elif any(peer.is_up and not peer.may_be_copy for peer in self._core.peers.known()):
@@ -123,7 +128,7 @@ class CopySuspicion:
                 await self._slots.wait_changed()
 
     async def _record(self) -> bool:
-        """Returns whether most of the open drives now have their present whereabouts."""
+        """Writes their present whereabouts to the open drives, and returns whether a majority has stored them."""
 
         def record(root: Path) -> bool:
             write_whereabouts(root, observe_drive(root, self._hardware))

@@ -225,14 +225,15 @@ class Core(Coordinator):
         """
         layout = self.layout
         own = self._own()
-        dropped = self.layout_drives.find_dropped()
-        # The health of a retired drive that holds nothing does not matter.
-        idle = {entry.drive for entry in layout.drives if entry.state == "retiring"} | dropped
-        idle -= {ref.drive for ref in layout.all_drives()} - dropped
-        listed = (entry.ref for entry in layout.drives if entry.drive not in idle)
-        drives = list(map(self.layout_drives.drive, dict.fromkeys((*layout.holders, *listed))))
-        placed = {drive.drive_id for drive in drives}
-        drives += [drive for drive_id, drive in own.items() if drive_id not in placed]
+        # The health of a drive does not matter once its node has removed it, or it is retiring and holds nothing.
+        retiring = {entry.drive for entry in layout.drives if entry.state == "retiring"}
+        in_use = {ref.drive for ref in layout.all_drives()}
+        ignored = self.layout_drives.find_dropped() | (retiring - in_use)
+        listed = (entry.ref for entry in layout.drives if entry.drive not in ignored)
+        refs = dict.fromkeys((*layout.holders, *listed))
+        drives = [self.layout_drives.drive(ref) for ref in refs]
+        included = {drive.drive_id for drive in drives}
+        drives += [drive for drive_id, drive in own.items() if drive_id not in included]
         return await ask_statuses(drives)
 
     async def ask_processes(self, query: ProcessQuery[_R]) -> dict[int, _R]:
@@ -241,22 +242,29 @@ class Core(Coordinator):
         return {0: self.queries.answer(query), **answers}
 
     def clock_verdict(self) -> ClockVerdict:
-        """See Coordinator."""
+        """Returns how far this node's wall clock can be trusted now."""
         return self.clock_watch.verdict()
 
     def _count_waiting(self) -> float:
+        """Returns the average number of client requests that are waiting in the processes of this node."""
         return self.store.context.waits.average() + self.gateways.count_waiting()
 
     def _count_all_waiting(self) -> float:
+        """Returns the average number of client requests that are waiting on all nodes that are up."""
         peers = (peer for peer in self.peers.known() if peer.is_up)
         return self._count_waiting() + sum(peer.load.waiting for peer in peers)
 
     def _count_outages(self) -> int:
-        """Counts the events that may have lost hints. A new gateway may replace one that has died."""
+        """Counts the events that may have lost hints, which record the writes that a drive has missed.
+
+        These are this node's restart, the outages of peers, and the starts of gateways, each of which may replace one
+        that has died.
+        """
         of_peers = sum(peer.monitor.detector.outages for peer in self.peers.known())
-        return self._settings.is_restart + of_peers + self.server.gateway_starts
+        return int(self._settings.is_restart) + of_peers + self.server.gateway_starts
 
     async def _notify(self, names: Sequence[bytes]) -> None:
+        """Tells the other nodes, and this node's gateways, that these system documents have changed."""
         await run_together(partial(super()._notify, names), partial(self.gateways.sync, names))
 
     async def _invalidate(self, names: Sequence[bytes]) -> None:
@@ -266,7 +274,10 @@ class Core(Coordinator):
         await self.gateways.sync(names)
 
     def _describe_node(self, known_epoch: int, invalidated: Sequence[bytes]) -> NodeState:
-        """See cluster.node.gateways.group.DescribeNode."""
+        """Returns the state to send to a gateway. It includes the layout only if that is newer than `known_epoch`.
+
+        `invalidated` names the system documents that the gateway must drop from its caches.
+        """
         return NodeState(
             number=next(self._state_numbers),
             node=self.me,
@@ -348,6 +359,7 @@ class Core(Coordinator):
         self.gateways.wake()
 
     def _on_heard(self, peer: NodeId, heard_at: float) -> None:
+        """Tells the failure detector that a gateway has had a sign of a peer's life at this Trio time."""
         self.peers.node(peer).monitor.detector.reset_silence(heard_at)
 
     def _on_ping(self, peer: NodeId) -> None:

@@ -48,7 +48,7 @@ async def wait_for_open_drive(slots: DriveSlots, report: Callable[[str], None]) 
             noted = await slots.runtime.offload(partial(read_noted_layouts, roots))
             if any(len(layout.nodes) > 1 for layout in noted):
                 return
-            if slots.by_id is not before:
+            if slots.by_id is not before:  # a drive has changed meanwhile
                 continue
         causes = _explain_wait([drive for drive in slots.drives if isinstance(drive, AbsentDrive)])
         if causes != reported:
@@ -58,6 +58,7 @@ async def wait_for_open_drive(slots: DriveSlots, report: Callable[[str], None]) 
 
 
 def _explain_wait(drives: Sequence[AbsentDrive]) -> str:
+    """Returns why the drives are not open, grouped by reason. Raises ConfigError if none may open by itself."""
     by_reason: dict[str, list[str]] = {}
     for drive in drives:
         reason = drive.reason.replace(str(drive.root), "the directory")

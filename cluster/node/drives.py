@@ -90,12 +90,15 @@ class NodeDrives:
         return await self._runtime.offload(measure)
 
     async def add(self, path: Path, replacing: DriveId | None = None) -> DriveId:
-        """Formats a directory as a new drive, and opens it. Raises ConfigError."""
+        """Formats a directory as a new drive, opens it, and returns its id. Raises ConfigError.
+
+        The directory must be empty, or hold the faulty drive `replacing`, whose shard files are then kept.
+        """
         is_reused = await self.check_directory(path, replacing)
         drive_id = DriveId(self._runtime.rng.randbytes(16))
-        await self._record(adding=path)
+        await self._write_record(adding=path)
         await self._slots.add(path, drive_id, replacing if is_reused else None)
-        await self._record()
+        await self._write_record()
         drive = self._slots.by_id[drive_id]
         if not isinstance(drive, LocalDrive):
             raise ConfigError(
@@ -114,7 +117,7 @@ class NodeDrives:
         await remove_shares(roots)  # before the operator is told that the drive has left
         await self._slots.remove(drive)
         await remove_shares(roots)  # a renewal may have run meanwhile
-        await self._record()
+        await self._write_record()
 
     async def wait_changed(self) -> None:
         """Waits until the layout changes, or a drive of this node enters or leaves service."""
@@ -124,6 +127,7 @@ class NodeDrives:
         layout = agreement.current
 
         async def watch(source: DriveSlots | LayoutAgreement) -> None:
+            """Ends the whole wait when `source` changes, or at once if something has changed before this task ran."""
             if slots.by_id is drives and agreement.current is layout:
                 await source.wait_changed()
             nursery.cancel_scope.cancel()
@@ -132,7 +136,8 @@ class NodeDrives:
             nursery.start_soon(watch, slots)
             nursery.start_soon(watch, agreement)
 
-    async def _record(self, adding: Path | None = None) -> None:
+    async def _write_record(self, adding: Path | None = None) -> None:
+        """Stores the paths of the drives in the state directory. `adding` is about to become a drive."""
         async with self._record_lock:  # an addition and a removal may overlap
             plan = self._slots.plan
             await self._runtime.offload(

@@ -16,7 +16,7 @@ from cluster.node.running import Node
 # How long a positive and a negative result of the stop gate are cached.
 _YES_SECONDS = 1.0
 _NO_SECONDS = 5.0
-_PAUSE_FACTOR = 3
+_PAUSE_FACTOR = 3  # a negative result is kept at least this many times as long as its check took
 
 
 class NodeHealth:
@@ -29,21 +29,21 @@ class NodeHealth:
         self._cached_until = -math.inf
 
     async def ready(self) -> tuple[bool, str]:
-        """See Health."""
+        """Returns whether this node should get requests, and a sentence that explains the answer."""
         return await self._node.ready()
 
     async def can_write(self) -> tuple[bool, str]:
-        """See Health."""
+        """Returns whether this node serves and all partitions have a write quorum, and an explanation."""
         why = self._node.describe_absence() or self._node.core.describe_lost_quorum()
         return not why, why or "all data can be read and written"
 
     async def can_read(self) -> tuple[bool, str]:
-        """See Health."""
+        """Returns whether this node serves and all partitions can be read, and an explanation."""
         why = self._node.describe_absence() or self._describe_unreadable_partition()
         return not why, why or "all data can be read"
 
     async def can_stop(self) -> tuple[bool, str]:
-        """See Health. Concurrent callers share the result of one check."""
+        """Returns whether the stop gate lets this node stop, and an explanation. Callers share a cached result."""
         core = self._node.core
         async with self._checking:
             begun = trio.current_time()
@@ -58,7 +58,7 @@ class NodeHealth:
         return False, "stopping this node would fail requests: `storectl node ok-to-stop` says why"
 
     async def is_declared(self) -> tuple[bool, str]:
-        """See Health."""
+        """Returns whether the node has applied all its files for `storectl apply`, and an explanation."""
         outcomes = self._node.declarations.values()
         if "refused" in outcomes:
             return False, "the declaration is refused: `storectl cluster status` says why"
@@ -67,16 +67,15 @@ class NodeHealth:
         return True, "all declarations are applied"
 
     def describe_faults(self) -> str:
-        """See Health."""
+        """Describes the first few nodes and drives that this node cannot use. Empty if there are none."""
         return self._node.core.describe_faults()
 
     def _describe_unreadable_partition(self) -> str:
+        """Describes the first partition that lacks a read quorum or the drives to decode its data, or returns ""."""
         layout = self._node.layout
         core = self._node.core
-        for partition in (
-            *(representative.id for representative in layout.representatives),
-            SYSTEM,
-        ):
+        partitions = [representative.id for representative in layout.representatives]
+        for partition in (*partitions, SYSTEM):
             members = self._node.registers.members_of(partition)
             if members.electorate.read.is_lost(members.unable()):
                 return core.describe_lost_quorum(partition)

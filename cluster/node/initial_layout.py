@@ -80,9 +80,10 @@ def _decode_copies(copies: Iterable[bytes]) -> list[Layout]:
 
 
 async def agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:
-    """Reads the layout register, or writes it at the first start.
+    """Reads the layout register. At the first start of a cluster, the node that `is_first` in it writes it.
 
-    Raises ConfigError if the layout is missing or names another codec.
+    Raises ConfigError if the layout is missing or names another codec, and UnavailableError without a quorum, or while
+    the first node has not written it.
     """
     registers = core.registers
     if await registers.read_document(agreement.LAYOUT_DOCUMENT) is None:

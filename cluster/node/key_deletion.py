@@ -21,7 +21,11 @@ class EncryptionKeyDeleted(msgspec.Struct, frozen=True):
 
 
 async def delete_due_keys(core: Core, is_assigned: Callable[[int], bool]) -> None:
-    """Runs until cancelled. Like an expiry of objects, a deletion allows for a wrong clock, and can be paused."""
+    """Deletes the keys that are due, every ten minutes, until cancelled.
+
+    Only one node does so: the one for which `is_assigned(0)` is true. Like an expiry of objects, a deletion allows for
+    a wrong clock, and can be paused.
+    """
     while True:
         await trio.sleep(_POLL_SECONDS)
         await core.wait_until_expiry_runs()

@@ -30,8 +30,9 @@ class Maintenance:
         self._gate = gate
         self._intent = StopIntent.WITHDRAW
         self._nodes = [context.node_id]  # as the gate takes them
-        self._kept_until = 0.0  # Trio time
-        self._draining: tuple[DriveId | None, float] = None, 0.0  # and when its notice expires
+        self._kept_until = 0.0  # the Trio time at which an announced PREPARE is withdrawn
+        # The drive that `release_drive` is waiting for, and the Trio time at which its notice expires.
+        self._draining: tuple[DriveId | None, float] = None, 0.0
         self._announced = trio.Event()
         self._attempt = trio.Lock()
         self._announcing = trio.StrictFIFOLock()  # a renewal must not overtake a withdrawal
@@ -59,6 +60,11 @@ class Maintenance:
                 self._kept_until = trio.current_time() + _PREPARED_SECONDS
 
     async def _find_obstacle(self) -> Obstacle | None:
+        """Announces that this node is about to stop, and returns why it cannot yet, or None if it can.
+
+        Enough drives must remain, the uploads that began before the announcement must have ended, and no object may
+        need the shards of this node.
+        """
         gate = self._gate
         nodes = self._nodes
         intent = self._intent
@@ -149,6 +155,7 @@ class Maintenance:
                     self._announced = trio.Event()
 
     async def _announce(self, intent: StopIntent) -> Outlooks:
+        """Makes this the node's intent, which `run` then renews, tells all nodes of it, and returns their replies."""
         async with self._announcing:
             self._intent = intent
             self._announced.set()

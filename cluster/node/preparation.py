@@ -205,16 +205,17 @@ def _check_may_form(
     """
     refuse_unusable_urls(inspected)
     record = state.read_record()
-    if record is None and (state.is_joining or not state.has_key):
+    is_state_new = record is None and (state.is_joining or not state.has_key)
+    if is_state_new:
         return
     was_bootstrapped = record is not None and record.bootstrapped
     if bootstrap and not config.peer_listen and not was_bootstrapped:
         return
     store = f"cluster {record.cluster.hex()[:8]}" if record is not None else "a store"
     missing = ", ".join(_describe(directory) for directory in inspected)
-    before = {str(path) for path in record.drives.values()} if record is not None else set()
-    elsewhere = sorted(before - {str(directory.path) for directory in inspected})
-    were = f" (its drives were at {', '.join(elsewhere)})" if elsewhere else ""
+    recorded_paths = {str(path) for path in record.drives.values()} if record is not None else set()
+    elsewhere = sorted(recorded_paths - {str(directory.path) for directory in inspected})
+    former_location = f" (its drives were at {', '.join(elsewhere)})" if elsewhere else ""
     if config.peer_listen:
         remedy = (
             "If all disks of this node were replaced, let it rejoin: run `storectl node token` on another node, and "
@@ -231,8 +232,8 @@ def _check_may_form(
             "To create a new store in these directories, run: storectl node start --bootstrap 1"
         )
     raise ConfigError(
-        f"no drives found: {missing}. The state directory {state.path} belongs to {store}{were}: mount the drives. "
-        f"{remedy}"
+        f"no drives found: {missing}. The state directory {state.path} belongs to {store}{former_location}: "
+        f"mount the drives. {remedy}"
     )
 
 

@@ -33,6 +33,7 @@ class ProcessQuery(msgspec.Struct, Generic[_R], frozen=True):
 
     def decode_answer(self, answer: bytes) -> _R:
         """Decodes the result of `QueryAnswers.answer_encoded`."""
+        # The type of the answer is the argument in `class Question(ProcessQuery[Answer])`.
         kind = get_args(vars(type(self))["__orig_bases__"][0])[0]
         return cast("_R", _decoder_for(kind).decode(answer))
 
@@ -64,5 +65,5 @@ def _name_of(kind: type) -> str:
 
 @functools.cache
 def _decoder_for(kind: Any) -> msgspec.msgpack.Decoder[Any]:
-    """Decoders can be made late here, because only the Trio thread uses them."""
+    """Returns the cached decoder of a type. It can be made at first use, because only the Trio thread calls this."""
     return msgspec.msgpack.Decoder(kind)

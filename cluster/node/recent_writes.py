@@ -73,16 +73,15 @@ class RecentWrites:
         now_ms = self._sample()
 
         def complete_since(drive: DriveId) -> int:
+            """Returns the hybrid time after which every write is known to have stored its shard on the drive."""
             missed_ms = max(self._out_at.get(drive, now_ms), lag.left_out_ms.get(drive, 0))
             return max(missed_ms + _NOTICE_MS, lag.known_since_ms)
 
         def correct(status: DriveStatus) -> DriveStatus:
-            is_passed_over = status.drive in lag.unaware or status.drive in lag.slow
-            if (
-                is_passed_over
-                and status.state in STAGING
-                and status.missing_shards == status.backlog.moving
-            ):
+            """Marks the missing shards as unknown if a drive reports none, although writes are leaving it out."""
+            is_left_out = status.drive in lag.unaware or status.drive in lag.slow
+            reports_no_gap = status.missing_shards == status.backlog.moving
+            if is_left_out and status.state in STAGING and reports_no_gap:
                 return replace(status, missing_shards=None)
             return status
 
@@ -90,6 +89,7 @@ class RecentWrites:
         return discount_late_records(list(map(correct, drives)), holders, complete_since)
 
     def _sample(self) -> int:
+        """Notes which drives are out of service now, and returns the hybrid time. A new drive counts as out so far."""
         core = self._core
         before = self._out_at
         now_ms = core.clock.tick().hlc
@@ -108,10 +108,11 @@ def discount_late_records(
     holders: Sequence[DriveId],
     complete_since: Callable[[DriveId], int],
 ) -> tuple[list[DriveStatus], int]:
-    """Returns the statuses without the hints for writes that have all their shards, and about how many those are. Pure.
+    """Removes from the statuses the hints that only mean a late record, and counts them. Pure.
 
-    `holders` are the drives that hold positions. `complete_since` returns the hybrid time after which all writes have
-    stored their shards on a drive.
+    A hint says that some drive has missed a write. If the write is later than `complete_since(drive)`, which is a
+    hybrid time, that drive has its shard and only lacks the record. `holders` are the drives that hold positions.
+    Returns the statuses in their order, and about how many writes are catching up.
     """
     by_id = {drive.drive: drive for drive in drives}
     hints_after = max(map(complete_since, holders))  # a hint may be for any of them

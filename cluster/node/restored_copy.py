@@ -63,7 +63,10 @@ class RecoveredFromCopy(msgspec.Struct, frozen=True):
 
 
 async def finish_restore(core: Core, slots: DriveSlots) -> RecoveredFromCopy | None:
-    """Does nothing unless the node's drive is a live copy. It can be repeated. Raises UnavailableError."""
+    """Finishes the restore if the node's only drive is a file copy of a running store, and returns what was lost.
+
+    For any other store it does nothing, and returns None. It can be repeated. Raises UnavailableError.
+    """
     drive = slots.drives[0] if len(slots.drives) == 1 else None
     if not isinstance(drive, LocalDrive) or not drive.directory.restored_ms:
         return None
@@ -119,13 +122,17 @@ async def wait_for_journal(slots: DriveSlots) -> None:
 async def _delete_without_data(
     core: Core, drive: LocalDrive, buckets: Mapping[BucketId, Bucket]
 ) -> tuple[int, bool]:
-    """Returns how many versions and parts it has deleted, and whether it has kept any."""
-    spilled: list[RowKey] = []
+    """Deletes and reports the versions and parts whose shard files the copy lacks.
+
+    Returns their number, and whether it has kept any because they were imported from MinIO.
+    """
+    keys_to_rescan: list[RowKey] = []
 
     async def delete(lost: tuple[HeadRow, Version]) -> None:
+        """Deletes a version through the object store, and a part or shared data directly in its register."""
         head, version = lost
         bucket = buckets.get(bucket_of(head.row))
-        same = (
+        if_unchanged = (
             AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes),
         )
         with suppress(NotFoundError, PreconditionError):
@@ -133,15 +140,15 @@ async def _delete_without_data(
                 await core.store.delete(
                     bucket,
                     object_key(owner_row(head.row)),
-                    same,
+                    if_unchanged,
                     version_id=version.version_id or b"",
                     cause=Cause("delete"),
                 )
                 if is_spill(head.row) or decode_state(head.state).spilled is not None:
-                    spilled.append(owner_row(head.row))
+                    keys_to_rescan.append(owner_row(head.row))
             elif bucket is not None or is_shared(head.row):
                 ref = healing_ref(head.row)
-                await core.registers.commit(ref, DeleteVersion(), expect=same)
+                await core.registers.commit(ref, DeleteVersion(), expect=if_unchanged)
 
     count = 0
     has_kept = False
@@ -149,15 +156,17 @@ async def _delete_without_data(
     while cursor is not None:
         find = partial(CopiedShards.find_without_data, start=cursor)
         without_data, cursor = await drive.examine_copy(find)
-        changed = [
+        to_delete = [
             (head, version) for head, version in without_data if not version.is_imported_in_place
         ]
-        has_kept |= len(changed) < len(without_data)
-        count += await _report(core, drive, buckets, changed)
-        await run_for_each(changed, delete, _DELETIONS_AT_ONCE)
-        if spilled:
-            cursor = min(spilled)  # a deletion may have moved versions to rows that were passed
-            spilled.clear()
+        has_kept |= len(to_delete) < len(without_data)
+        count += await _report(core, drive, buckets, to_delete)
+        await run_for_each(to_delete, delete, _DELETIONS_AT_ONCE)
+        if keys_to_rescan:
+            cursor = min(
+                keys_to_rescan
+            )  # a deletion may have moved versions to rows that were passed
+            keys_to_rescan.clear()
     return count, has_kept
 
 
@@ -183,7 +192,9 @@ async def _report(
 ) -> int:
     """Appends those of the versions whose buckets exist to the report, and returns their number."""
     lines = [
-        _name(buckets, head, version) for head, version in missing if bucket_of(head.row) in buckets
+        _format_line(buckets, head, version)
+        for head, version in missing
+        if bucket_of(head.row) in buckets
     ]
     if lines:
         await core.runtime.offload(
@@ -192,7 +203,8 @@ async def _report(
     return len(lines)
 
 
-def _name(buckets: Mapping[BucketId, Bucket], head: HeadRow, version: Version) -> bytes:
+def _format_line(buckets: Mapping[BucketId, Bucket], head: HeadRow, version: Version) -> bytes:
+    """Returns the line of JSON that stands for a missing version or part in the report."""
     return msgspec.json.encode(
         {
             "bucket": buckets[bucket_of(head.row)].name,
@@ -205,7 +217,7 @@ def _name(buckets: Mapping[BucketId, Bucket], head: HeadRow, version: Version) -
 
 
 def _report_older(root: Path, buckets: Mapping[BucketId, Bucket]) -> int:
-    """Reports the fallbacks of the drive under the names of their buckets, and returns their number. It blocks."""
+    """Reports the keys that the drive has set back to an older version, and returns their number. Blocking."""
     lines = []
     for fallback in read_fallbacks(root):
         row = RowKey(fallback.row)
@@ -231,14 +243,15 @@ def _append(path: Path, lines: Sequence[bytes]) -> None:
         os.fsync(report.fileno())
 
 
-def _describe(root: Path, as_of_ms: int, missing: int, kept: int, newer: int) -> str:
+def _describe(root: Path, as_of_ms: int, deleted: int, kept: int, set_aside: int) -> str:
+    """Returns the message for the operator, given the numbers of deleted and kept versions, and of later files."""
     text = (
         f"the store was recovered from a copy that was made while it ran. Changes after {_format_time(as_of_ms)} are "
         "missing, so access keys that were revoked since then are valid again"
     )
-    if missing:
+    if deleted:
         text += (
-            f". {missing:,} objects or parts are missing because the copy lacks their data: "
+            f". {deleted:,} objects or parts are missing because the copy lacks their data: "
             f"see {root / MISSING_OBJECTS_FILE}"
         )
     if kept:
@@ -247,8 +260,11 @@ def _describe(root: Path, as_of_ms: int, missing: int, kept: int, newer: int) ->
             f"{root / MISSING_OBJECTS_FILE}, and upload them again or delete them. "
             "The copy may still have their originals"
         )
-    if newer:
-        text += f". {newer:,} files of later objects were moved to {root / 'damaged'}, which you can salvage or delete"
+    if set_aside:
+        text += (
+            f". {set_aside:,} files of later objects were moved to {root / 'damaged'}, "
+            "which you can salvage or delete"
+        )
     return text
 
 

@@ -81,7 +81,8 @@ class SecretRotation:
         self.has_read = False  # whether `record` is from the register
         # The warning that this node's authority is from before the last rotation.
         self.rollback = ""
-        self._done: tuple[object, ...] | None = None  # the position whose step this node has done
+        # Identifies the state of the register for which this node has last done its part.
+        self._done: tuple[object, ...] | None = None
         self._problem = ""
         self._check_at = 0.0
         self._working = trio.Lock()
@@ -118,7 +119,8 @@ class SecretRotation:
                 was_on_server = self._master_key.is_wrapped(core.vault.key)
                 # An index and its log keep deleted records for a while. One of them is the escrowed master key, which
                 # the key of the authority decrypts, and which in turn decrypts the former copies of all secrets.
-                if on_server and not was_on_server and await self.authority.read() is not None:
+                moves_to_server = on_server and not was_on_server
+                if moves_to_server and await self.authority.read() is not None:
                     authority = True
                 if authority:
                     rotation = await self.authority.begin(rotation)
@@ -142,14 +144,14 @@ class SecretRotation:
     async def confirm(self) -> None:
         """Allows the old secrets to be dropped. Raises ConfigError or UnavailableError."""
         await self._change(
-            lambda now: replace(now, rotation=replace(_require(now), is_confirmed=True))
+            lambda now: replace(now, rotation=replace(_require_rotation(now), is_confirmed=True))
         )
 
     async def cancel(self) -> None:
         """Ends a rotation whose new secrets are not in use yet. Raises ConfigError or UnavailableError."""
 
         def cancel(now: RotationRecord) -> RotationRecord:
-            if _require(now).step != "prepare":
+            if _require_rotation(now).step != "prepare":
                 raise ConfigError(
                     "the new secrets are in use already, so the rotation can only be finished: run "
                     "`storectl cluster rotate`"
@@ -171,7 +173,7 @@ class SecretRotation:
             if is_serving():
                 async with self._working:
                     with suppress(UnavailableError):
-                        await self._take_turn()
+                        await self._follow_register()
                 await self._check_key_server()
             _IN_PROGRESS.set(int(self.record.rotation is not None))
             _ROTATED.set(self.record.key_rotated_ms / 1000, ("master-key",))
@@ -180,13 +182,16 @@ class SecretRotation:
                 await self._woken.wait()
 
     async def _check_key_server(self) -> None:
+        """Tests the key server every five minutes, or each time while it fails, but not during a rotation."""
         is_due = self._master_key.server_problem or trio.current_time() >= self._check_at
         if self.record.wrapped_keys and self.record.rotation is None and is_due:
             self._check_at = trio.current_time() + _CHECK_SECONDS
             await self._master_key.check_server(self.record)
 
-    async def _take_turn(self) -> None:
-        record = self.record = await self.read()
+    async def _follow_register(self) -> None:
+        """Reads the register, does this node's part of the step, and then ends the step or reports how it went."""
+        record = await self.read()
+        self.record = record
         self.has_read = True
         rotation = record.rotation
         problem = ""
@@ -203,6 +208,7 @@ class SecretRotation:
             await self._report(record, rotation, problem)
 
     async def _do_step(self, record: RotationRecord) -> None:
+        """Brings the secrets of this node and its gateways in line with the record, unless it has done so already."""
         position = (*record.position, len(record.retired_keys), record.authority)
         if position == self._done:
             return
@@ -212,7 +218,8 @@ class SecretRotation:
         held = await self.authority.read()
         self.rollback = "" if held is None else describe_undone_rotation(record, held)
         self._on_change()
-        if None in await self._core.gateways.sync():
+        gateway_reports = await self._core.gateways.sync()
+        if None in gateway_reports:
             raise UnavailableError("a gateway of this node does not answer")
         if record.rotation is not None or self._done is not None:
             step = record.rotation.step if record.rotation else "done"
@@ -220,6 +227,7 @@ class SecretRotation:
         self._done = position
 
     async def _report(self, record: RotationRecord, rotation: Rotation, problem: str) -> None:
+        """Records that this node has done the step, or its `problem`, and whether the new secrets have a backup."""
         has_backup = rotation.has_backup or await self._core.runtime.offload(
             partial(is_backed_up, self._state, rotation.new_key, rotation.new_authority)
         )
@@ -243,7 +251,7 @@ class SecretRotation:
         if any(node < core.me and core.is_up(node) for node in others):
             return False
         if rotation.step in {"rewrap", "confirm"}:
-            # The second time, it finds what was being written during the first.
+            # Rewrapping runs at the end of both steps. The second run finds what was written during the first.
             await core.key_encryption_keys.rewrap()
             await rewrap_records(core.directory)
             await self._master_key.remove_escrow()
@@ -259,6 +267,7 @@ class SecretRotation:
         return True
 
     async def _share_secrets(self) -> rpc.Secrets:
+        """Returns the master keys and certificate authorities that this node hands to a member that asks."""
         authorities = [(held.certificate, held.key) for held in await self.authority.list_held()]
         return rpc.Secrets(tuple(await self._master_key.list_for_peers()), tuple(authorities))
 
@@ -290,7 +299,7 @@ async def _fetch_secrets(core: Core) -> list[rpc.Secrets]:
     return replies
 
 
-def _require(record: RotationRecord) -> Rotation:
+def _require_rotation(record: RotationRecord) -> Rotation:
     if record.rotation is None:
         raise ConfigError("no rotation is in progress")
     return record.rotation

@@ -143,7 +143,7 @@ class Node:
         return bool(up) and up[number % len(up)] == self.core.me
 
     async def replace_master_key(self) -> KeyPair | None:
-        """See ClusterKeys.replace_key. Nodes that join from now on get the new key."""
+        """Calls ClusterKeys.replace_key and returns its result. Nodes that join from now on get the new key."""
         pair = await self.keyring.replace_key()
         if pair is not None:
             self._update_joining()
@@ -156,6 +156,7 @@ class Node:
             self.member.open(key, is_wrapped=self.keyring.master_key.is_wrapped(key))
 
     def _update_joining(self) -> None:
+        """Gives the join server the current secrets, if it has been opened."""
         if self.member is not None and self.member.join_server is not None:
             self.open_joining()
 
@@ -269,6 +270,7 @@ class Node:
         return not reason, reason or "ready"
 
     def _describe_unreadiness(self) -> str:
+        """Returns why this node should get no new requests, or an empty string."""
         if reason := self.describe_absence() or self.core.describe_lost_quorum():
             return reason
         if self.is_registering:

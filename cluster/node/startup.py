@@ -194,7 +194,7 @@ async def _open_drives(
 
 
 async def _load_layout(start: _Start, slots: DriveSlots) -> Layout:
-    """Returns the layout to start with. A node that has lost its state directory refills that from the peers in it."""
+    """Returns the layout to start with. A node that has lost its state directory then fetches its keys from a peer."""
     options = start.options
     layout = await start.runtime.offload(
         partial(
@@ -206,7 +206,7 @@ async def _load_layout(start: _Start, slots: DriveSlots) -> Layout:
             has_seeds=bool(options.seeds),
         )
     )
-    codec_for(layout.k, layout.m)
+    codec_for(layout.k, layout.m)  # fails early if this code cannot be built
     if options.secret is not None:
         volumes = LostVolumes(
             start.config, options.seeds, options.secret, start.state, start.runtime
@@ -278,7 +278,7 @@ async def _activate(
 async def _make_member(
     port: PeerPort | None, config: Config, state: StateDirectory, core: Core, options: StartOptions
 ) -> ClusterMember | None:
-    """Returns None for a node without a peer port."""
+    """Returns this node as a member of a cluster, or None if it has no peer port."""
     if port is None:
         return None
     secret_id = b"" if options.secret is None else options.secret.id

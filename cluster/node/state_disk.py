@@ -1,4 +1,8 @@
-"""Finds the drives that share a disk with the node's state directory, and keeps the spare record (ADR 11)."""
+"""Finds the drives that share a disk with the node's state directory, and keeps the spare record (ADR 11).
+
+The spare record is a copy of the node record in the user's home directory. If the disk of the state directory is lost
+together with the drives that the start command names, it leads the next start to the node's other drives.
+"""
 
 import os
 from collections.abc import Awaitable, Callable
@@ -28,6 +32,7 @@ from cluster.state.directory import (
 from cluster.state.durable_files import find_nearest_existing
 from cluster.state.locations import DriveLocation, only_directories
 
+_UNKNOWN_DISK = 0
 _POLL_SECONDS = 10.0  # for peers that were down, and after a failure to write the spare record
 
 
@@ -62,7 +67,7 @@ class StateDisk:
         self.is_system_disk = self._holds(Path("/"))
         self._needs_spare = False
         self.spare_problem = ""
-        self._kept: tuple[NodeRecord, bool] | None = None
+        self._kept: tuple[NodeRecord, bool] | None = None  # what `_keep_spare` has last stored
         self._record: NodeRecord | None = None
         self._record_version: tuple[int, int, int] | None = None
         self._lock = trio.Lock()
@@ -90,6 +95,7 @@ class StateDisk:
     async def follow(self, wait_changed: Callable[[], Awaitable[None]]) -> None:
         """Calls `refresh` whenever `wait_changed` returns. Runs until cancelled."""
         self._mark_drives()
+        # A drive that is not open cannot report its disk, so its directory is examined once.
         closed = set(self._slots.plan.directories).difference(self._slots.find_open_roots())
         search = partial(call_for_directories, self._holds_drive, only_directories(closed))
         is_on_disk = await self._core.runtime.offload(search)
@@ -117,6 +123,7 @@ class StateDisk:
                 self.spare_problem = ""
 
     def _mark_drives(self) -> None:
+        """Updates `sharers` from the open drives, and puts the state directory into the status of each sharer."""
         for drive in self._slots.drives:
             if isinstance(drive, LocalDrive) and drive.disk:
                 self.sharers.discard(drive.root)
@@ -125,14 +132,16 @@ class StateDisk:
             drive.state_directory = str(self.state.path) if drive.root in self.sharers else ""
 
     async def _has_other_disks(self) -> bool:
+        """Returns whether any drive of the cluster is known to be on another disk. Peers are asked only if needed."""
         disks = {drive.disk for drive in self._slots.drives if isinstance(drive, LocalDrive)}
-        if disks <= {0, self._disk} and len(self._core.layout.nodes) > 1:
+        if disks <= {_UNKNOWN_DISK, self._disk} and len(self._core.layout.nodes) > 1:
             core = self._core
             drives = [core.layout_drives.drive(ref) for ref in core.rebalancer.known_drives()]
             disks |= {status.usage.disk for status in await ask_statuses(drives) if status.usage}
-        return bool(disks - {0, self._disk})
+        return bool(disks - {_UNKNOWN_DISK, self._disk})
 
     def _keep_spare(self) -> None:
+        """Updates the spare record if the node record has changed, or the need for a copy. Blocking. Raises OSError."""
         # If the state directory has failed, the copy must stay as it is.
         with suppress(ConfigError):
             record = self._read_record()
@@ -155,15 +164,16 @@ class StateDisk:
 
     def _holds(self, directory: Path) -> bool:
         disk = _find_disk(directory)
-        return disk != 0 and disk == self._disk
+        return disk != _UNKNOWN_DISK and disk == self._disk
 
     def _holds_drive(self, directory: Path) -> bool:
+        """Returns whether a directory has a formatted drive, and is on this disk. Blocking."""
         # An empty mount point is on another disk than its drive.
         return os.access(directory / COPIES[0], os.F_OK) and self._holds(directory)
 
 
 def _find_disk(path: Path) -> int:
-    """Returns the id of the disk that holds a path, or 0 if that is unknown."""
+    """Returns the id of the disk that holds a path, or _UNKNOWN_DISK."""
     with suppress(OSError):
         return FileOps().disk_id(path)
-    return 0
+    return _UNKNOWN_DISK

@@ -42,11 +42,12 @@ class StateScrub:
             with trio.move_on_after(_RETRY_SECONDS if self.unrepaired else _PERIOD_SECONDS):
                 while switch.scrub_request == request:
                     await switch.wait_changed()
+            # A routine pass waits for the scrub window. A requested one, or the retry of a repair, does not.
             while switch.scrub_request == request and not self.unrepaired:
-                seconds = switch.closed_seconds(self._runtime.wall_ms())
-                if not seconds:
+                seconds_until_window = switch.closed_seconds(self._runtime.wall_ms())
+                if not seconds_until_window:
                     break
-                await switch.sleep(seconds)
+                await switch.sleep(seconds_until_window)
 
     async def scrub(self, *, creates_mirror: bool = False) -> None:
         """Makes one pass, and logs what it finds."""
@@ -62,6 +63,7 @@ class StateScrub:
         self.unrepaired = [damage for damage in damages if damage.obstacle]
 
     def _scrub(self, *, creates_mirror: bool) -> tuple[list[FileDamage], str]:
+        """Returns the damage that one pass has met, and the name of the device if there was any. Blocking."""
         try:
             # A state directory that has been unmounted or removed must not be created again.
             if creates_mirror and any(self._state.iterdir()):

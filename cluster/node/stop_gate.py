@@ -1,4 +1,9 @@
-"""The stop gate: decides whether nodes can stop now without failing a request, by asking all nodes (ADR 23)."""
+"""The stop gate: decides whether nodes can stop now without failing a request, by asking all nodes (ADR 23).
+
+Each node replies with its *outlook*: the drives that it cannot use, and its uploads in flight. Two things prevent a
+stop. A *shortfall* means that too few drives would remain for the quorums or the code. An *exposure* means that enough
+drives would remain, but that some object still lacks shards on them, and would be unreadable.
+"""
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -133,7 +138,7 @@ class StopGate:
         layout = self._context.layout()
         stopping = drives_on(layout, nodes).union(drives)
         absences = self._list_absences(nodes, outlooks)
-        whole = describe_shortfall(layout, stopping)
+        inherent_shortfall = describe_shortfall(layout, stopping)
         refs = layout.all_drives()
         full = {ref.drive for ref in refs if self._drives.drive(ref).state in FULL}
         shortfall = describe_shortfall(layout, stopping, absences.keys(), full)
@@ -142,8 +147,12 @@ class StopGate:
         positions = [
             position for partition in layout.partitions for position in partition.positions
         ]
-        if whole and all(position.voting and position.data_complete for position in positions):
-            return Obstacle(f"{whole}, even with all other drives in service", is_permanent=True)
+        if inherent_shortfall and all(
+            position.voting and position.data_complete for position in positions
+        ):
+            return Obstacle(
+                f"{inherent_shortfall}, even with all other drives in service", is_permanent=True
+            )
         causes = list(dict.fromkeys(absences.values()))[:3]
         if any(
             not position.data_complete and position.recovery != "lost" for position in positions
@@ -159,11 +168,17 @@ class StopGate:
         *,
         spared_ms: int = 0,
     ) -> Obstacle | None:
-        """Returns an obstacle if an object written before the `outlooks` would be unreadable without these nodes."""
+        """Returns an obstacle if an object would be unreadable without `nodes` and the further `drives`.
+
+        It considers the writes before the `outlooks`, except those of the last `spared_ms` milliseconds. It waits a few
+        seconds for repairs that are about to end.
+        """
         # The replies have advanced the hybrid clock past all these writes.
         now_ms = self._context.clock.tick().hlc
+        # Writes with these hybrid times are too recent to count, or were made during the check.
         ignored = range(now_ms + 1 - spared_ms, now_ms + _CHECK_MS)
         if not spared_ms:
+            # Wait until the shards that recent uploads have left out are in the repair queues.
             await trio.sleep(max(outlook.settle_ms for outlook in outlooks.values()) / 1000)
         retry_until = trio.current_time() + _CATCH_UP_SECONDS
         reason = "the repair queues are too long to be checked in time"
@@ -187,7 +202,11 @@ class StopGate:
         drives: Collection[DriveId],
         ignored: range,
     ) -> str:
-        """Checks each stage by which a drive learns of a missing shard: hints, reference checks, its repair queue."""
+        """Returns why an object may be unreadable after the stop, or "". Writes at `ignored` times do not count.
+
+        A drive learns of a missing shard in stages. So this first looks for a remaining drive that has not even
+        received the records of some writes, and then searches the repair queues.
+        """
         context = self._context
         layout = context.layout()
         absent = self._list_absences(nodes, outlooks).keys()
@@ -208,17 +227,21 @@ class StopGate:
         return ""
 
     def _list_absences(self, nodes: Collection[NodeId], outlooks: Outlooks) -> dict[DriveId, str]:
-        """Returns the drives that some node cannot use, with reasons. Those of `nodes` count only if no node can."""
+        """Returns the drives that cannot be counted on, each with the reason.
+
+        A drive of another node is absent if any node cannot use it. A drive of the stopping `nodes` is absent only if
+        no node can, in which case the stop does not make it worse.
+        """
         layout = self._context.layout()
         names = node_names(layout.nodes)
         leaving = {node for outlook in outlooks.values() for node in outlook.leaving}
-        downs = [set(outlook.down) for outlook in outlooks.values()]
+        down_per_node = [set(outlook.down) for outlook in outlooks.values()]
         slow = {drive for outlook in outlooks.values() for drive in outlook.slow}
         absences = {}
         for ref in layout.all_drives():
-            is_down = [ref.drive in down for down in downs]
+            is_down_for_node = [ref.drive in down for down in down_per_node]
             if ref.node in nodes:
-                if all(is_down):
+                if all(is_down_for_node):
                     absences[ref.drive] = f"drive {ref.drive.hex()[:8]} is out of service"
             elif ref.node not in outlooks:
                 absences[ref.drive] = f"node {names[ref.node]} does not answer"
@@ -228,7 +251,7 @@ class StopGate:
                 absences[ref.drive] = (
                     f"drive {ref.drive.hex()[:8]} of node {names[ref.node]} is out of service"
                 )
-            elif any(is_down):
+            elif any(is_down_for_node):
                 absences[ref.drive] = f"not all nodes reach node {names[ref.node]}"
             elif ref.drive in slow:
                 absences[ref.drive] = (

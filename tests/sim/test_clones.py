@@ -118,7 +118,9 @@ def test_each_safeguard_is_needed(name):
 
 
 def taking_all_drives_for_current():
-    return edited(copy_guard.are_current, "return all(", "return True or all(")
+    return edited(
+        copy_guard.are_current, "last_commit is None or last_commit < watermark.durable", "False"
+    )
 
 
 @pytest.mark.long

@@ -111,7 +111,10 @@ class GatewayChannel:
         await serve(stream)
 
     async def ask(self, request: Any, replies: msgspec.msgpack.Decoder[_T]) -> _T:
-        """Sends a control request, and waits for its reply without a deadline. Raises TransportError."""
+        """Sends a control request, and waits for its reply without a deadline. Raises TransportError.
+
+        After a success, the stream is kept for the next request, unless another one is kept already.
+        """
         call = self._idle.pop() if self._idle else Call(await self._control.open_stream())
         try:
             await call.send(msgspec.msgpack.encode(request))
@@ -139,7 +142,7 @@ class GatewayTransport:
     async def open_stream(
         self, peer: NodeId, traffic: Traffic = Traffic.CALLS, size: int = 0
     ) -> CallStream:
-        """See Transport."""
+        """Opens a stream to a storage process, over the channel if it is this node's. Raises PeerDownError."""
         if peer == self._me:
             return await self._channel.open_stream(traffic)
         if self.network is None:
@@ -147,17 +150,17 @@ class GatewayTransport:
         return await self.network.open_stream(peer, traffic, size)
 
     def probe(self, peer: NodeId) -> float:
-        """See Transport."""
+        """Returns the Trio time of the last sign of a node's life, or minus infinity if there was none."""
         if peer == self._me:
             return self._channel.heard_at()
         return -math.inf if self.network is None else self.network.probe(peer)
 
     def disconnect_silent(self, peer: NodeId, since: float) -> None:
-        """See Transport. The channel is kept, because it cannot be reopened."""
+        """Closes the silent connections to a peer, as in Transport. The channel is kept, as it cannot be reopened."""
         if self.network is not None:
             self.network.disconnect_silent(peer, since)
 
     async def serve(self, handler: StreamHandler) -> None:
-        """See Transport. The RPCs of peers reach a gateway only through PeerTransport.serve_handed_over."""
+        """Waits until cancelled, because the RPCs of peers reach a gateway only by PeerTransport.serve_handed_over."""
         del handler
         await trio.sleep_forever()

@@ -94,16 +94,15 @@ class GatewayCore(Coordinator):
                 await self.peers.node(node).wait_up()
 
     async def apply(self, state: NodeState) -> GatewayReport:
-        """Applies a state from the storage process. After this returns, no new request uses an earlier state."""
+        """Applies a state from the storage process, and returns the reply. No later request uses an earlier state."""
         self.clock.advance_past(state.hybrid_clock)
         if state.invalidated:
             self.credentials.invalidate(state.invalidated)
-        notices = self.store.context.stop_notices
-        if state.number >= self._state.number:
+        if state.number >= self._state.number:  # states may overtake each other
             self._state = state
             self.outbound.sign_of_copy = state.sign_of_copy
             self.store.context.waits.in_cluster = lambda: state.waiting
-            notices.replace_all(state.notices, trio.current_time())
+            self.store.context.stop_notices.replace_all(state.notices, trio.current_time())
             if state.master_keys is not None:
                 self.vault.hold(state.master_keys)
         if state.layout:
@@ -115,6 +114,11 @@ class GatewayCore(Coordinator):
         for peer in self.peers.known():
             if peer.peer in self._state.peers:
                 peer.follow(self._state.peers[peer.peer])
+        return self._make_report()
+
+    def _make_report(self) -> GatewayReport:
+        """Returns this gateway's view of the drives, the peers and its own uploads, for the storage process."""
+        notices = self.store.context.stop_notices
         late = [node for node, view in self._state.peers.items() if view.is_late]
         now = trio.current_time()
         senders = [notice.sender for notice in self._state.notices]
@@ -134,7 +138,7 @@ class GatewayCore(Coordinator):
         )
 
     def clock_verdict(self) -> ClockVerdict:
-        """See Coordinator. The verdict of the storage process is used unless the clock has jumped since."""
+        """Returns the storage process's verdict on the wall clock, unless the clock has jumped since it was sent."""
         offset_ms = self.runtime.wall_ms() - self.runtime.steady_ms()
         clock = ClockReading(offset_ms, jumped_ms=offset_ms - self._state.clock_offset_ms)
         if abs(clock.jumped_ms) <= MAX_SKEW_MS:
@@ -144,6 +148,7 @@ class GatewayCore(Coordinator):
         return explain_doubt(self.layout, self.me, ClockVerdict(doubt, None, None))
 
     def _is_told(self, peer: NodeId) -> bool:
+        """Returns whether the storage process watches the peer, which it does for as long as it answers."""
         return peer != self.me and self.peers.node(self.me).is_up
 
     def _make_peer(self, node: NodeId, settings: PeerSettings | None = None) -> RemoteNode:

@@ -14,7 +14,7 @@ from cluster.rpc.node import RemoteNode
 
 
 class OwnNodeDrive(RemoteDrive):
-    """The Drive implementation for it. Without `files`, as in the simulator, everything goes by RPC."""
+    """A drive of this node, as a gateway uses it. Without `files`, as in the simulator, everything goes by RPC."""
 
     def __init__(
         self,
@@ -29,16 +29,16 @@ class OwnNodeDrive(RemoteDrive):
 
     @property
     def inflow(self) -> Inflow | None:
-        """See Drive."""
+        """Always None, because no network link lies between a gateway and the drives of its node."""
         return None
 
     @property
     def cost(self) -> float:
-        """See Drive."""
+        """The round-trip time as in Drive, which is 0 while the storage process answers, and otherwise infinite."""
         return 0.0 if self._node.is_up else math.inf
 
     def open_stage(self, header: ShardHeader, size_hint: int, *, for_repair: bool = False) -> Stage:
-        """See Drive."""
+        """Begins a shard as in Drive. The gateway writes its file itself if it knows the drive's directory."""
         stage = super().open_stage(header, size_hint, for_repair=for_repair)
         if self._files is None or self.drive_id not in self._files.paths:
             return stage
@@ -51,8 +51,9 @@ class OwnNodeDrive(RemoteDrive):
         lengths: Sequence[int],
         into: Sequence[memoryview] | None = None,
     ) -> Sequence[memoryview]:
-        """See Drive."""
+        """Reads blocks as in Drive, from the shard's file if possible, and otherwise by RPC."""
         files = self._files if self.state in ANSWERING else None
+        # A shard that is small enough may be in the index, which only the storage process can read.
         if files is not None and (first or sum(lengths) > files.row_bytes):
             blocks = await files.read(self.drive_id, header, first, lengths, into)
             if blocks is not None:
@@ -60,7 +61,7 @@ class OwnNodeDrive(RemoteDrive):
         return await super().read_blocks(header, first, lengths, into)
 
     def find_local(self, header: ShardHeader) -> LocalShard | None:
-        """See Drive."""
+        """Returns direct access to the shard's file as in Drive, or None if the drive cannot be read directly."""
         if self._files is None or self.state not in ANSWERING:
             return None
         return self._files.find(self.drive_id, header)

@@ -56,9 +56,11 @@ class GatewayGroup:
     async def follow(
         self, send: SendState, heard_at: Callable[[], float] = lambda: -math.inf
     ) -> None:
-        """Sends heartbeats to one gateway. Returns when it neither answers nor sends anything else.
+        """Sends heartbeats to one gateway, and returns when it counts as hung.
 
-        `heard_at` returns the Trio time of its latest bytes.
+        It is hung after more than _POLLS polls in a row without a sign of life. An answer to a heartbeat is such a
+        sign, and so are any other bytes, unless heartbeats are failing. `heard_at` returns the Trio time of its latest
+        bytes.
         """
         gateway = _Gateway(send)
         patience = Patience(_HUNG_SECONDS)
@@ -145,7 +147,7 @@ class GatewayGroup:
         """
         down = set(own.down)
         uploads = own.uploads
-        settle = own.settle_ms / 1000
+        settle_seconds = own.settle_ms / 1000
         slow = set(own.slow)
         left_out = list(own.left_out.items())
         queued = own.queued
@@ -159,15 +161,15 @@ class GatewayGroup:
             queued += report.queued
             left_out += report.left_out.items()
             if sender is None:
-                settle = max(settle, report.all_settle_seconds)
+                settle_seconds = max(settle_seconds, report.all_settle_seconds)
             else:
                 uploads += report.uploads.get(sender, 0)
-                settle = max(settle, report.settle_seconds.get(sender, 0.0))
+                settle_seconds = max(settle_seconds, report.settle_seconds.get(sender, 0.0))
         return replace(
             own,
             down=tuple(sorted(down)),
             uploads=uploads,
-            settle_ms=int(1000 * settle),
+            settle_ms=int(1000 * settle_seconds),
             slow=tuple(sorted(slow)),
             left_out=merge_left_out(left_out),
             queued=queued,
@@ -176,6 +178,7 @@ class GatewayGroup:
     async def _update(
         self, gateway: _Gateway, invalidated: Sequence[bytes] = ()
     ) -> GatewayReport | None:
+        """Sends the node's state to a gateway, and returns its report, or None if its channel has broken."""
         epoch = 0 if gateway.report is None else gateway.report.epoch
         with suppress(TransportError):
             gateway.report = await gateway.send(self._describe(epoch, invalidated))

@@ -52,22 +52,27 @@ class LeasedStage:
         self._header = header
         self._size_hint = size_hint
         self._by_rpc = by_rpc
-        self._has_begun = self._is_over = False
+        self._has_begun = False
+        self._is_over = False  # it was closed or aborted
         self._lease: int | None = None  # its number, from the request until it is ended
         self._writer: ShardWriter | None = None  # None if the shard goes by RPC
         # An abandoned thread may still be writing when the lease is to end. The lock also guards the next two.
         self._lock = threading.Lock()
         self._has_file = False
-        self._errno = 0
+        self._errno = 0  # of the call on the file that has failed
 
     async def write(self, blocks: Sequence[Blob]) -> None:
-        """See Stage."""
+        """Appends blocks to the shard, as in Stage. The first call decides whether it goes into a file or by RPC."""
+        # Only the last block of a shard can be short, so a short first one means a small shard.
         is_small = 0 < sum(map(len, blocks)) < self._header.block
         if not await self._try_step(lambda writer: writer.write(blocks), is_small=is_small):
             await self._by_rpc.write(blocks)
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
-        """See Stage. The shard counts only when the storage process has found its drive still in service (I14)."""
+        """Writes the last blocks, and makes the shard durable, as in Stage.
+
+        The shard counts only when the storage process has found its drive still in service (I14).
+        """
         is_small = sum(map(len, last)) <= self._files.row_bytes
         if await self._try_step(lambda writer: writer.finish(digests, last), is_small=is_small):
             assert self._writer is not None
@@ -95,7 +100,7 @@ class LeasedStage:
             raise
 
     def abort(self) -> None:
-        """See Stage."""
+        """Gives the shard up without waiting. The lease, if there is one, ends in the background."""
         self._by_rpc.abort()
         was_over = self._is_over
         self._is_over = True
@@ -103,7 +108,10 @@ class LeasedStage:
             self._files.background.start_soon(self._give_up)
 
     async def _try_step(self, step: _Step, *, is_small: bool) -> bool:
-        """Runs a step on the file, or returns False if the shard goes by RPC. Any error aborts the stage."""
+        """Runs a step on the file, or returns False if the shard goes by RPC. Any error aborts the stage.
+
+        The first step asks for a lease, unless `is_small` says that the shard belongs into the index.
+        """
         try:
             self._require_open()
             is_first = not self._has_begun
@@ -118,6 +126,7 @@ class LeasedStage:
         return self._writer is not None
 
     async def _begin_lease(self) -> None:
+        """Asks for the lease, and creates the writer if it is granted. Raises DriveError."""
         files = self._files
         header = self._header
         self._lease = next(files.lease_numbers)
@@ -136,6 +145,7 @@ class LeasedStage:
             self._lease = None
 
     async def _run_step(self, writer: ShardWriter, step: _Step) -> None:
+        """Runs a step in a thread of the drive. If it fails, this ends the lease, and raises DriveError."""
         state = self._node.state(self._drive)
         if state not in _WRITABLE:
             kind = DriveFullError if state in FULL else DriveError
@@ -143,12 +153,14 @@ class LeasedStage:
         await self._files.threads_of(self._drive).run(partial(self._work, writer, step))
         self._require_open()
         if self._errno == errno.EEXIST and not self._has_file:
+            # Only the storage process may replace an existing file, so the shard goes by RPC.
             self._writer = None
             self._errno = 0
         if self._writer is None or self._errno:
             await self._ask(self._end_lease())  # raises what the errno means for the drive
 
     def _work(self, writer: ShardWriter, step: _Step) -> None:
+        """Creates the file if necessary, and runs a step on it. Blocking. An OSError is left in `_errno`."""
         with self._lock:
             if self._is_over:
                 return
@@ -180,6 +192,7 @@ class LeasedStage:
         return self._check_reply(await self._files.ask(request))
 
     def _check_reply(self, reply: FileReply) -> FileReply:
+        """Notes the drive's state from a reply, and raises the error that the reply reports, if any."""
         self._node.set_state(self._drive, reply.state)
         if reply.error is not None:
             kind = DriveFullError if reply.is_full else DriveError
@@ -187,6 +200,7 @@ class LeasedStage:
         return reply
 
     def _end_lease(self, durable_bytes: int | None = None) -> EndLease:
+        """Forgets the lease, and returns the message that ends it. Without `durable_bytes`, the shard is given up."""
         assert self._lease is not None
         number = self._lease
         self._lease = None

@@ -41,6 +41,7 @@ class GatewayLeases:
             drive.note_activity(self, 0, 0.0)
 
     async def _answer(self, request: FileRequest) -> FileReply:
+        """Executes one request. A DriveError goes into the reply, which always has the drive's present state."""
         drive = self._drives().get(request.drive)
         granted = None
         failure = None
@@ -53,7 +54,7 @@ class GatewayLeases:
                 case SyncLease() as sync, _:
                     await self._find(sync.number).sync_in_group()
                 case DriveActivity() as activity, _:
-                    self._note(self._busy.pop(request.drive, drive), activity)
+                    self._note_activity(self._busy.pop(request.drive, drive), activity)
         except DriveError as error:
             failure = error
         state = DriveState.MISSING if drive is None else drive.state
@@ -65,13 +66,15 @@ class GatewayLeases:
             return FileReply(state)
         return FileReply(state, error=str(failure), is_full=isinstance(failure, DriveFullError))
 
-    def _note(self, drive: Drive | None, activity: DriveActivity) -> None:
+    def _note_activity(self, drive: Drive | None, activity: DriveActivity) -> None:
+        """Passes a gateway's reads and oldest running call on to a drive, for its throttle and its hang detection."""
         if isinstance(drive, LocalDrive):
             drive.note_activity(self, activity.reads, activity.oldest_seconds, activity.bodies)
             if activity.oldest_seconds:
                 self._busy[activity.drive] = drive
 
     def _begin(self, drive: LocalDrive, request: BeginLease) -> ShardLease | None:
+        """Grants a lease, or returns None if the shard has to be sent by RPC. Raises DriveError."""
         lease = drive.lease_shard(request.header, request.size_hint)
         if lease is not None:
             self._leases[request.number] = lease
@@ -83,6 +86,7 @@ class GatewayLeases:
         return self._leases[number]
 
     def _end(self, request: EndLease) -> None:
+        """Commits the shard of a lease, or releases it. Raises DriveError if the gateway reports a failed call."""
         lease = self._find(request.number)
         del self._leases[request.number]
         if request.sync_seconds:

@@ -34,6 +34,8 @@ AskStorage = Callable[[FileRequests], Awaitable[Sequence[FileReply]]]  # raises 
 
 @attrs.define
 class _Batch:
+    """The requests that share one message to the storage process. `replies` stays empty if it is not answered."""
+
     requests: list[FileRequest] = attrs.field(factory=list)
     replies: Sequence[FileReply] = ()
     done: trio.Event = attrs.field(factory=trio.Event)
@@ -41,6 +43,8 @@ class _Batch:
 
 @attrs.define
 class _DriveWork:
+    """The threads of one drive in a gateway, and its activity that the storage process has yet to learn of."""
+
     threads: FileThreads = attrs.field(factory=FileThreads)
     reads: int = 0  # since the last report
     bodies: set[DataId] = attrs.field(factory=set)  # of those reads
@@ -75,7 +79,7 @@ class ShardFiles:
     # -- reading
 
     def find(self, drive: DriveId, header: ShardHeader) -> LocalShard | None:
-        """See Drive.find_local."""
+        """Returns direct access to a shard's file, or None if the drive is out of service. It counts as a read."""
         path = self.paths.get(drive)
         if path is None:
             return None
@@ -119,13 +123,13 @@ class ShardFiles:
     def report_activity(self) -> None:
         """Tells the storage process what its throttles and its search for hung calls need. Call it periodically."""
         for drive, work in self._work.items():
-            seconds, _ = work.threads.running.oldest(trio.current_time())
-            if work.reads or seconds or work.was_busy:
-                self.tell(DriveActivity(drive, work.reads, seconds, tuple(work.bodies)))
+            oldest_call_seconds, _ = work.threads.running.oldest(trio.current_time())
+            if work.reads or oldest_call_seconds or work.was_busy:
+                self.tell(DriveActivity(drive, work.reads, oldest_call_seconds, tuple(work.bodies)))
                 work.bodies.clear()
                 work.reads = 0
-                work.was_busy = seconds > 0
-            if seconds > self._hung_seconds + _VERDICT_SECONDS:
+                work.was_busy = oldest_call_seconds > 0
+            if oldest_call_seconds > self._hung_seconds + _VERDICT_SECONDS:
                 work.threads.interrupt("a read, write or sync of a file hangs")
 
     def inject_delays(self, delays: Mapping[DriveId, float]) -> None:
@@ -168,6 +172,7 @@ class ShardFiles:
         raise DriveError(_NO_ANSWER)
 
     async def _send(self) -> None:
+        """Sends one batch after the other, until no request is waiting."""
         try:
             while self._batch.requests:
                 batch = self._batch

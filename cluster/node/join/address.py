@@ -19,7 +19,10 @@ _ANY_HOST = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - compared, not bound
 
 
 def peer_address(config: Config, port: int = 0) -> str:
-    """Returns the address at which the other nodes reach this one. Raises ConfigError."""
+    """Returns the address at which the other nodes reach this one. Raises ConfigError.
+
+    `port` is the port that the node has bound, if it is known. It matters if node.peer_listen asks for any free one.
+    """
     if config.peer_address:
         return config.peer_address
     host, listen_port = split_address(config.peer_listen)

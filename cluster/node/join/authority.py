@@ -76,7 +76,7 @@ class AuthorityKeeper:
         return replace(rotation, new_authority=fingerprint(new.certificate), old_authority=old)
 
     async def follow(self, record: RotationRecord) -> None:
-        """Does what the step of the rotation asks of this node."""
+        """Brings the CA's files and the peer port in line with the present step of a rotation, or with its end."""
         rotation = record.rotation
         rotates_authority = rotation is not None and bool(rotation.new_authority)
         current = await self.read()
@@ -99,24 +99,27 @@ class AuthorityKeeper:
         offload = self._core.runtime.offload
         # A node that has neither the old CA nor the new one is of a fork, of `cluster new-authority` or of an outdated
         # backup, and must not switch.
-        has_old = rotation is not None and rotation.old_authority == fingerprint(
+        has_old_authority = rotation is not None and rotation.old_authority == fingerprint(
             current.certificate
         )
-        if rotation is not None and has_old:
+        if rotation is not None and has_old_authority:
             await self._store_next(rotation.new_authority)
 
         following = await offload(partial(read_next_authority, self._state))
-        is_active = following is not None and fingerprint(following.certificate) == record.authority
+        is_next_in_force = (
+            following is not None and fingerprint(following.certificate) == record.authority
+        )
         # Outside a rotation, the peers would not switch with this node.
-        if is_active and (has_old or len(self._core.layout.members) == 1):
+        if is_next_in_force and (has_old_authority or len(self._core.layout.members) == 1):
             await offload(partial(activate_next_authority, self._state, with_new_key=True))
 
-        awaits_activation = has_old and step == "prepare"
+        awaits_activation = has_old_authority and step == "prepare"
         if not awaits_activation:
             keeps_previous = step not in {None, "prepare", "drop"}
             await offload(partial(forget_authorities, self._state, keeps_previous=keeps_previous))
 
     async def _store_next(self, wanted: bytes) -> None:
+        """Fetches the CA with the fingerprint `wanted` from the peers and stores it, unless this node has it."""
         if any(fingerprint(held.certificate) == wanted for held in await self.list_held()):
             return
         for offered in await self._ask_peers():
@@ -145,6 +148,7 @@ class AuthorityKeeper:
             await member.replace_identity(identity)
 
     async def _wait_for_pin(self, member: ClusterMember) -> None:
+        """Waits until the layout pins this node's key under its present CA. Raises UnavailableError after 10 s."""
         core = self._core
         identity = member.identity
         authority = fingerprint(identity.authority.certificate)

@@ -67,6 +67,7 @@ async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime
                 return reply
             if isinstance(reply, JoinRefused):
                 raise ConfigError(f"seed {seed} refuses this node: {reply.reason}")
+            # The request is pending at this seed, so the other seeds are not asked.
             reasons = [reply.reason]
             advice = ""
             break
@@ -99,6 +100,10 @@ async def try_tokens(
 async def _ask(
     seed: str, token: str, request: JoinRequest, runtime: Runtime
 ) -> JoinAccepted | JoinRefused | JoinPending:
+    """Sends the request to one seed, which must prove that it belongs to the CA that the token names.
+
+    Raises PeerDownError, StreamBrokenError, IdentityError and JoinError.
+    """
     host, port = split_address(seed)
     now_ms = runtime.wall_ms()
     pin = decode_token(token).authority

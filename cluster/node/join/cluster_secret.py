@@ -131,6 +131,7 @@ class ClusterSecret:
     def _decode(
         self, data: bytes, associated: bytes, decoder: "msgspec.msgpack.Decoder[_T]"
     ) -> _T | None:
+        """Decrypts and decodes a message, or returns None if it is forged or malformed."""
         try:
             return decoder.decode(self._decrypt(data, associated) or b"")
         except (msgspec.DecodeError, UnicodeDecodeError):

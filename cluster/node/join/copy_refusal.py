@@ -22,6 +22,7 @@ async def inquire_of_peers(core: Core, transport: PeerTransport) -> None:
     """
     if len(core.layout.members) < 2:
         return
+    # The node challenges itself to find out whether it is the process that answers at its address.
     challenge = core.runtime.rng.getrandbits(63) | 1
     await core.copies.claim(challenge)
     answer = await transport.ask(core.me, core.addresses.address_of(core.me) or "", challenge)
@@ -47,7 +48,10 @@ async def inquire_of_peers(core: Core, transport: PeerTransport) -> None:
 
 
 def find_refusal(core: Core, before: str) -> str:
-    """Returns why a running node counts as a copy, or "". A refusal, such as `before`, holds until a peer is up."""
+    """Returns why the peers refuse this running node as a copy, or "".
+
+    `before` is the previous result. A refusal holds until some peer is up, even if the refusing one stops answering.
+    """
     peers = core.peers.known()
     if any(peer.is_up for peer in peers):
         return ""

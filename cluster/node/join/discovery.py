@@ -45,19 +45,21 @@ def decide_first_start(
     states = {
         seed: answer for seed, answer in sorted(answers.items()) if isinstance(answer, SeedState)
     }
-    members = {seed: state.token for seed, state in states.items() if state.stage == "member"}
-    if members:
-        return _decide_with_members(members)
+    tokens_of_members = {
+        seed: state.token for seed, state in states.items() if state.stage == "member"
+    }
+    if tokens_of_members:
+        return _decide_with_members(tokens_of_members)
 
     digest = digest_seeds(answers)
-    if others := [seed for seed, state in states.items() if state.seeds != digest]:
+    if differing := [seed for seed, state in states.items() if state.seeds != digest]:
         return WaitForSeeds(
-            f"the list of seeds differs on {', '.join(others)}: start all nodes with the same list"
+            f"the list of seeds differs on {', '.join(differing)}: start all nodes with the same list"
         )
-    first = min(answers)
+    first_seed = min(answers)
     is_seed = any(state.key == own_key for state in states.values())
-    if is_seed and first in states and states[first].stage == "forming":
-        return JoinThrough({first: states[first].token})
+    if is_seed and first_seed in states and states[first_seed].stage == "forming":
+        return JoinThrough({first_seed: states[first_seed].token})
     return _decide_on_forming(own_key, answers, states)
 
 

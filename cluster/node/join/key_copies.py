@@ -95,12 +95,14 @@ async def restore_node_key(
 
 
 def _read_copy(secret: bytes, root: Path, name: str = KEY_COPY_FILE) -> bytes | None:
+    """Returns the private key from a drive's copy, or None if that is missing, damaged or of another CA."""
     with suppress(OSError, SealedError):
         return unseal((root / name).read_bytes(), secret).secret_key.encode()
     return None
 
 
 def _is_well_formed(path: Path) -> bool:
+    """Returns whether a file looks like an encrypted copy, whichever secret it was made with."""
     with suppress(OSError, ValueError):
         return isinstance(json.loads(path.read_bytes()), dict)
     return False

@@ -216,7 +216,10 @@ class LostVolumes:
         *,
         wants_authority: bool = False,
     ) -> list[MemberReply]:
-        """Returns the replies, newest first. Raises ConfigError if that one denies that this process is the node."""
+        """Asks the members in the name of `node`, and returns their replies, newest layout first.
+
+        Raises ConfigError if the first reply denies that this process is that node.
+        """
         query = MemberQuery(self._config.node_name, cluster, node, wants_authority)
         replies = _newest_first(await self._ask(query, addresses))
         if replies and replies[0].refusal:
@@ -265,6 +268,7 @@ class LostVolumes:
         return authority is not None and authority.is_intact
 
     def _store_authorities(self, plan: Plan, reply: MemberReply) -> None:
+        """Writes the node record and the certificate authorities that a peer has sent. Blocking."""
         # With the node's key but without its record, the directory would look like that of an unfinished first start.
         write_node_record(plan, self._state)
         begin_secret_history(self._state)

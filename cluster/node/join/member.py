@@ -155,6 +155,7 @@ class ClusterMember:
         await self.transport.serve_joining(self._answer)
 
     async def _answer(self, channel: JoinChannel) -> None:
+        """Answers one message on the join channel: the query of a node that has lost volumes, or a request to join."""
         message = await channel.receive()
         if self._secret is not None and message.startswith(MEMBER_QUERY_PREFIX):
             await channel.send(
@@ -227,7 +228,10 @@ class ClusterMember:
         )
 
     async def _note_secret(self) -> None:
-        """Needs a current layout, because a new secret would otherwise seem older than a revocation."""
+        """Adds the cluster secret with which this node runs to its stored history.
+
+        It needs a current layout, because a new secret would otherwise seem older than a revocation.
+        """
         history = self._history.with_current(self._core.layout)
         if history != self._history:
             noted = history.noted or {}
@@ -235,7 +239,10 @@ class ClusterMember:
             self._history = history
 
     async def _measure_mounts(self, plan: Plan) -> MountDepths:
-        """Measures the directories that hold their drives. The others keep the depths that they had with them."""
+        """Returns for each drive's directory how deep it lies in its file system.
+
+        Only directories that hold their drives are measured. Any other may lack its disk, and keeps its recorded depth.
+        """
         paths = only_directories(slot.path for slot in plan.slots)
 
         def measure() -> MountDepths:
@@ -294,7 +301,10 @@ async def open_peer_port(
 
 
 def _catch_up_with_layout(state: Path, layout: Layout, me: NodeId) -> None:
-    """Activates the next CA if the node has done so before, and was then restored from a backup with both. Blocking."""
+    """Activates the next CA if the layout shows that this node has used it before. Blocking.
+
+    That happens when the node is restored from a backup that was made during a rotation, and has both CAs.
+    """
     finish_activation(state)
     following = read_next_authority(state)
     if following is None:

@@ -39,7 +39,11 @@ async def answer_member_query(
     list_authorities: Callable[[], Sequence[Authority]],
     is_revoked: Callable[[Layout], bool],
 ) -> bytes:
-    """Returns the encrypted MemberReply, or b"" for a wrong or revoked secret. `list_authorities` may block."""
+    """Returns the encrypted MemberReply to a query, or b"" if the secret is wrong or revoked.
+
+    `ask` probes whether a node answers at its address. `list_authorities` reads the CAs of this node, and may block.
+    `is_revoked` says whether a layout has revoked `secret`.
+    """
     query = secret.read_member_query(message_untrusted)
     if query is None or query.cluster not in {b"", core.layout.cluster}:
         return b""

@@ -47,5 +47,6 @@ def describe_undone_rotation(record: RotationRecord, held: Authority) -> str:
 
 
 def _differs(layout: Layout, me: NodeId, held: Authority) -> bool:
+    """Returns whether the layout records another CA for this node than the one that it holds."""
     fitting = {b"", fingerprint(held.certificate)}
     return any(entry.node == me and entry.authority not in fitting for entry in layout.nodes)

@@ -57,13 +57,14 @@ async def record_maintenance(core: Core) -> None:
 
 
 def _changing_fields(core: Core, mounts: MountDepths) -> dict[str, object]:
-    """Returns the fields that may change while the node runs. One that runs beside its successor is not replaced."""
+    """Returns the fields of this node's entry that may change while it runs, or that undo its replacement."""
     layout = core.layout
     fields: dict[str, object] = {
         "in_maintenance": core.maintenance.is_on,
         "mounts": tuple(sorted(mounts.items())),
     }
     successor = layout.successors.get(core.me)
+    # This node is running at another address than its successor, so both can stay.
     if successor is not None and core.addresses.address_of(successor) != core.addresses.own:
         fields["successor"] = None
     return fields
@@ -80,7 +81,7 @@ async def _reverse_succession(core: Core) -> None:
 
 
 async def _update(core: Core, fields: dict[str, object], list_revoked: _ListRevoked) -> bool:
-    """Returns whether the entry and the revoked secrets are up to date afterwards."""
+    """Proposes these fields and the revoked secrets if the layout differs. Returns False if that has failed."""
 
     def change(layout: Layout) -> Layout:
         changed = change_node(layout, core.me, **fields)

@@ -70,6 +70,7 @@ class PeerWatermarks:
             await self._store(core)  # noqa: ASYNC102 - shielded in itself
 
     async def _store(self, core: Core) -> None:
+        """Writes the watermarks if they have changed, also when cancelled. A failure is logged, and not raised."""
         content = _collect(core)
         if content == self._stored and not self._problem:
             return
@@ -99,4 +100,5 @@ def _collect(core: Core) -> _Content:
 
 
 def _list_incarnations(content: _Content) -> set[int]:
+    """Returns the incarnations of all drives. A drive begins a new one each time it is opened."""
     return {mark.incarnation for drives in content.values() for mark in drives.values()}

@@ -45,7 +45,11 @@ class SecretHistory:
     def list_revoked(self, layout: Layout) -> tuple[bytes, ...]:
         """Returns `layout.revoked_secrets`, followed by the secrets of this node that it lacks."""
         noted = self.with_current(layout).noted or {}
-        ended = [secret for secret, before in noted.items() if before < len(layout.revoked)]
+        ended = [
+            secret
+            for secret, earlier_revocations in noted.items()
+            if earlier_revocations < len(layout.revoked)
+        ]
         return tuple(dict.fromkeys((*layout.revoked_secrets, *ended)))
 
     def is_revoked(self, layout: Layout) -> bool:

@@ -149,6 +149,7 @@ class JoinServer:
         return encode_join_message(reply)
 
     def _answer_query(self, query_untrusted: bytes) -> bytes:
+        """Tells a node with the cluster secret this seed's state and a token. The reply is empty for anyone else."""
         if self._shared is None or self._is_revoked():
             return b""
         state = SeedState(
@@ -159,14 +160,18 @@ class JoinServer:
         return self._shared.make_reply(query_untrusted, state, self._runtime.rng)
 
     async def _answer(self, request: JoinRequest) -> JoinReply:
+        """Checks a request's clock, token and address, admits the node, and returns its certificate and the secrets.
+
+        Raises the errors that `reply_to` turns into replies.
+        """
         secrets = self.secrets
         now_ms = self._runtime.wall_ms()
         token = decode_token(request.token)
-        ahead = request.now_ms - now_ms
+        ahead_ms = request.now_ms - now_ms
         # Check the clocks first, because a wrong clock can make a valid token look expired.
-        if abs(ahead) > MAX_SKEW_MS:
+        if abs(ahead_ms) > MAX_SKEW_MS:
             raise JoinPendingError(
-                f"the new node's clock is {abs(ahead) / 1000:.0f} s {'ahead of' if ahead > 0 else 'behind'} the "
+                f"the new node's clock is {abs(ahead_ms) / 1000:.0f} s {'ahead of' if ahead_ms > 0 else 'behind'} the "
                 "seed's: set both by NTP; the node joins when they agree"
             )
         self.check_token(token, self._token_salt())

@@ -16,7 +16,10 @@ _MAX_MAKER_BYTES = 128 * 1024  # of all tokens together; one usually has 200
 
 
 async def bind_token(core: Coordinator, token: Token, maker: str) -> None:
-    """Makes a new token end with the session whose token is `maker`. Raises ConfigError or UnavailableError."""
+    """Ties a new join token to the session that has made it, so that revoking the session revokes the token.
+
+    `maker` is the token of that session. Raises ConfigError or UnavailableError.
+    """
     now_ms = _read_trusted_time(core)
 
     def with_token(uses: tuple[TokenUse, ...]) -> tuple[TokenUse, ...]:
