@@ -188,18 +188,21 @@ def describe_other_authority(backup: Backup, state: StateDirectory) -> str:
     return f"the certificate authority in {path} is older than the backup, but was kept. {RESTORE_NEWEST}"
 
 
-def _name_authority(authority: Authority) -> bytes:
+def _fingerprint_authority(authority: Authority) -> bytes:
+    """Returns the line by which the note of the last backup names a certificate authority."""
     return _AUTHORITY_LINE + fingerprint(authority.certificate).hex().encode()
 
 
 def note_backup(backup: Backup, state: StateDirectory) -> None:
     """Records this backup for `storectl doctor` and rotations. A directory that cannot be written is left alone."""
-    lines = [_fingerprint(key) for key in backup.master_keys]
+    lines = [_fingerprint_key(key) for key in backup.master_keys]
     if backup.next_key is not None:
         lines.append(identify_key(backup.next_key).hex().encode())
     if backup.next_authority is not None:
         lines.append(fingerprint(backup.next_authority.certificate).hex().encode())
-    lines += [_name_authority(authority) for authority in backup.authorities if authority.is_intact]
+    lines += [
+        _fingerprint_authority(authority) for authority in backup.authorities if authority.is_intact
+    ]
     with suppress(OSError):
         write_mirrored(state.path / LAST_BACKUP_FILE, b"\n".join(lines))
         give_to_owner_of(state.path.stat(), state.path / LAST_BACKUP_FILE)
@@ -212,21 +215,24 @@ def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "
         if state.has_key_server:
             wanted = read_mirrored(state.path / KEY_SERVER_FILE)
         else:
-            wanted = _fingerprint(state.read_key())
+            wanted = _fingerprint_key(state.read_key())
         held = read_intact_authority(state)
     except (OSError, SealedError, ConfigError):
         return "none"
     # The note names no authority if the backup had no intact one.
-    if held is not None and _AUTHORITY_LINE in noted and _name_authority(held) not in noted:
+    if held is not None and _AUTHORITY_LINE in noted and _fingerprint_authority(held) not in noted:
         return "outdated"
     return "current" if wanted in noted.split() else "outdated"
 
 
 def note_key_server(state: StateDirectory, master_key: bytes) -> None:
-    """Records that a key server has the master key or the next one, and by what a backup of the former is known."""
+    """Marks the directory as one whose master key, or next master key, a key server wraps.
+
+    The mark holds the fingerprint of `master_key`, so that `judge_last_backup` can recognize a backup without the key.
+    """
     path = state.path / KEY_SERVER_FILE
-    if not path.exists() or read_mirrored(path) != _fingerprint(master_key):
-        write_mirrored(path, _fingerprint(master_key))
+    if not path.exists() or read_mirrored(path) != _fingerprint_key(master_key):
+        write_mirrored(path, _fingerprint_key(master_key))
 
 
 def is_backed_up(state: StateDirectory, *ids: bytes) -> bool:
@@ -238,7 +244,8 @@ def is_backed_up(state: StateDirectory, *ids: bytes) -> bool:
     return all(secret_id.hex().encode() in noted for secret_id in ids if secret_id)
 
 
-def _fingerprint(master_key: bytes) -> bytes:
+def _fingerprint_key(master_key: bytes) -> bytes:
+    """Returns the line by which the note of the last backup names a master key without revealing it."""
     return hmac.digest(master_key, _KIND.encode(), "sha256").hex().encode()
 
 
@@ -329,6 +336,7 @@ def _pack(backup: Backup) -> tuple[str, bytes]:
 
 
 def _unpack(kind: str, cluster: ClusterId, plaintext: bytes) -> Backup:
+    """Decodes the decrypted content of a backup in the format `kind`. It reverses `_pack`."""
     if kind == _KIND:
         certificate, _, key = plaintext[KEY_BYTES:].partition(b"\0")
         authority = Authority(certificate, key)

@@ -506,6 +506,7 @@ def _check_webhook(text: str) -> None:
 
 
 def _check_origin(name: str, text: str) -> None:
+    """Raises ConfigError unless the setting `name` is empty, or an HTTP or HTTPS URL without a path."""
     if not text:
         return
     origin = re.fullmatch(
@@ -560,6 +561,7 @@ def _read(path: Path) -> dict[str, Any]:
 
 
 def _flatten(tables: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the values of a TOML document by names such as "node.listen". The extensions' tables stay whole."""
     flat = {}
     for section, content in tables.items():
         if isinstance(content, dict) and section != _EXTENSION_TABLES:

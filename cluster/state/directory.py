@@ -225,7 +225,10 @@ class StateDirectory(msgspec.Struct, frozen=True):
     def keep_keys(
         self, current: bytes | None, following: bytes | None, retired: Collection[bytes]
     ) -> None:
-        """Stores those keys that are not None, and removes the keys whose ids are `retired`. Any other key is kept."""
+        """Makes the files hold the `current` master key and the `following` one of a rotation, unless they are None.
+
+        It erases the keys whose ids are in `retired`. Any other key that it displaces is kept under another name.
+        """
         if current is not None:
             self._keep_current_key(current, retired)
         if following is not None and _find_key(self.path / NEXT_KEY_FILE) != following:
@@ -235,6 +238,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
         self.erase_keys(retired)
 
     def _keep_current_key(self, key: bytes, retired: Collection[bytes]) -> None:
+        """Makes `key` the master key, and keeps the displaced one unless its id is in `retired`."""
         held = _find_key(self.key_path)
         if held == key:
             return
@@ -258,6 +262,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
         remove_mirrored(self.path / name)
 
     def _put_key(self, path: Path, key: bytes) -> None:
+        """Writes a key to `path`, after it has renamed any file there to cluster.key.old, or to a numbered variant."""
         if path.exists():
             rename_mirrored(path, _unused(self.path / f"{KEY_FILE}.old"))
         write_mirrored(path, _encode_key(key))
@@ -336,6 +341,7 @@ def _read_key(path: Path) -> bytes:
 
 
 def _find_key(path: Path) -> bytes | None:
+    """Returns the master key in a file, or None if that is missing, unreadable or malformed."""
     with suppress(SealedError):
         return _read_key(path)
     return None

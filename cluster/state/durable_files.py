@@ -98,6 +98,7 @@ def write_private(path: Path, data: bytes) -> None:
 
 
 def _write_new(path: Path, data: bytes, open_files: ExitStack) -> None:
+    """Creates and syncs a file, or removes it on an error. It stays open until `open_files` is closed."""
     path.unlink(missing_ok=True)
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     open_files.callback(os.close, fd)

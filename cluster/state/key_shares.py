@@ -52,6 +52,7 @@ def choose_threshold(data_shards: int) -> int:
 
 
 def _split(key: bytes, threshold: int, count: int, family: str) -> list[_Share]:
+    """Splits a key into `count` shares, of which any `threshold` restore it. `family` names this split."""
     heads, tails = (Shamir.split(threshold, count, key[half], ssss=False) for half in _HALVES)
     return [
         _Share(family=family, threshold=threshold, number=number, share=head + tail).with_checksum()
@@ -85,6 +86,7 @@ def _read(directory: Path, name: str = KEY_SHARE_FILE) -> _Share | None:
 
 
 def _stage(directory: Path, share: _Share) -> bool:
+    """Writes a new share beside the drive's current one. Returns False if the drive is not mounted."""
     is_mounted = (directory / "format.json").exists()  # never write into an empty mount point
     if is_mounted:
         write_private(directory / _NEXT_SHARE_FILE, msgspec.json.encode(share) + b"\n")
@@ -92,12 +94,14 @@ def _stage(directory: Path, share: _Share) -> bool:
 
 
 def _commit(directory: Path) -> bool:
+    """Makes the staged share the current one. It returns True, which `on_all_drives` tells from a failure."""
     (directory / _NEXT_SHARE_FILE).replace(directory / KEY_SHARE_FILE)
     sync_directory(directory)
     return True
 
 
 def _remove(directory: Path) -> bool:
+    """Removes all shares from a drive. It returns True, which `on_all_drives` tells from a failure."""
     for path in list(directory.glob(f"{KEY_SHARE_FILE}*")):  # also those of interrupted writes
         path.unlink()
         sync_directory(directory)
@@ -136,7 +140,7 @@ class KeyShares(msgspec.Struct, frozen=True):
     rng: Random
 
     async def candidates(self) -> list[bytes]:
-        """See `combine_shares`."""
+        """Returns the keys that the shares on the open drives restore. The caller determines which one is current."""
         return await combine_shares(self.find_directories())
 
     async def keep(self, key: bytes) -> bool:
@@ -153,19 +157,25 @@ class KeyShares(msgspec.Struct, frozen=True):
             return True
         current, staged = await _read_all(directories)
         splits = {(share.family, share.threshold) for share in current if share}
-        is_uniform = all(current) and [needed for _, needed in splits] == [threshold]
+        thresholds = [needed for _, needed in splits]
+        is_one_fitting_split = all(current) and thresholds == [threshold]
         if any(staged):
-            # The staged shares of an interrupted commit may be needed, and are about to be overwritten.
+            # If some drives have committed a split, its staged shares on the others may be needed. They are committed
+            # first, because the renewal overwrites them.
             pairs = zip(directories, staged, strict=True)
-            late = [
+            uncommitted = [
                 path for path, share in pairs if share and (share.family, share.threshold) in splits
             ]
-            await on_all_drives(late, _commit)
-        elif is_uniform and key in await trio.to_thread.run_sync(_combine, current):
+            await on_all_drives(uncommitted, _commit)
+        elif is_one_fitting_split and key in await trio.to_thread.run_sync(_combine, current):
             return True
         return await self._renew(key, threshold, directories)
 
     async def _renew(self, key: bytes, threshold: int, directories: Sequence[Path]) -> bool:
+        """Splits the key anew, stages the shares, and commits them if enough are staged.
+
+        Returns whether every drive has its new share.
+        """
         family = self.rng.randbytes(8).hex()
         shares = await trio.to_thread.run_sync(_split, key, threshold, len(directories), family)
         by_drive = dict(zip(directories, shares, strict=True))

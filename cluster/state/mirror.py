@@ -117,7 +117,7 @@ def scrub_mirrored(state: Path) -> list[FileDamage]:
 
 
 def _scrub(path: Path) -> list[FileDamage]:
-    """Verifies and repairs one file and its copy, and returns the damage that it has met."""
+    """Verifies one file and its copy on the disk, rewrites what is damaged or outdated, and returns the damage."""
     copy_path = _copy_of(path)
     errors = dict[Path, str]()
     obstacle = ""
@@ -159,7 +159,10 @@ def _verify_copy(path: Path) -> tuple[_Copy | None, str]:
 
 
 def _is_own(path: Path) -> bool:
-    """Returns False for a missing file, and for a secret that the operator keeps off this disk by a link or a mount."""
+    """Returns whether a path is a regular file on the disk of its directory, and so is to have a copy.
+
+    An operator may keep a secret off this disk by a link or a mount, and a copy would defeat that.
+    """
     try:
         status = path.lstat()  # from Python 3.14, `is_file` hides an I/O error
     except FileNotFoundError:
@@ -182,12 +185,14 @@ def _copy_of(path: Path) -> Path:
 
 
 def _find_copy(path: Path) -> _Copy | None:
+    """Returns the copy of a file, or None if it is missing or damaged, or if the file is not to have one."""
     with suppress(OSError):
         return _unpack(_copy_of(path).read_bytes(), path) if _is_own(path) else None
     return None
 
 
 def _write_copy(path: Path, data: bytes) -> None:
+    """Writes the copy of a file that holds `data`, together with the file's stamp and a checksum."""
     status = path.stat()
     # After this, even a write within the same tick of the kernel's clock gives the file another mtime.
     with suppress(OSError):  # not every file system lets its users set times
@@ -210,22 +215,27 @@ def _unpack(packed: bytes, path: Path) -> _Copy | None:
 
 
 def _checksum(body: bytes, path: Path) -> bytes:
-    """Covers the name up to its first dot, which a rotation keeps, so that a misdirected write is detected."""
+    """Returns the CRC of a copy and of its file's name, so that a misdirected write is detected.
+
+    Only the name up to its first dot counts, because a rotation renames the rest.
+    """
     return crc32c.crc32c(path.name.partition(".")[0].encode() + body).to_bytes(_CRC_BYTES, "little")
 
 
 def _stamp(status: os.stat_result) -> bytes:
+    """Returns a file's inode number and mtime, which change whenever someone writes or replaces it."""
     return _STAMP.pack(status.st_ino, status.st_mtime_ns)
 
 
 def _read(path: Path) -> tuple[bytes, bytes]:
+    """Returns the stamp and the content of a file."""
     with path.open("rb") as file:
         data = file.read()
         return _stamp(os.fstat(file.fileno())), data
 
 
 def _read_medium(path: Path) -> tuple[bytes, str]:
-    """Returns the bytes that the disk has, or else its error."""
+    """Reads a file past the page cache. Returns its bytes and "", or no bytes and the error of the disk."""
     try:
         with path.open("rb") as file:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)

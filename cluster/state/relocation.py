@@ -91,6 +91,7 @@ def advise_start(state: Path) -> str:
 
 
 def _check(old: Path, new: Path, *, is_resumed: bool) -> None:
+    """Raises ConfigError unless `old` is a node's state directory, and `new` is unused and on no drive."""
     refuse_moved(old)
     record = StateDirectory(old).read_record()
     if record is None or (old / FORK_FILE).exists():
@@ -109,6 +110,7 @@ def _check(old: Path, new: Path, *, is_resumed: bool) -> None:
 
 
 def _copy_state(old: Path, new: Path) -> None:
+    """Marks `new` as incomplete, and copies the node's files into it durably, with their owner."""
     source = StateDirectory(old)
     target = StateDirectory(new)
     owner = (old / NODE_FILE).stat()
@@ -160,11 +162,13 @@ def _remove_own_entries(state: Path) -> None:
 
 
 def _write_mark(path: Path, other: Path) -> None:
+    """Writes a file that names the other directory of the move."""
     write_private(path, os.fsencode(other) + b"\n")
     path.chmod(0o644)  # root may be moving the state of another user
 
 
 def _read_mark(path: Path) -> Path | None:
+    """Returns the directory that a mark names, or None if there is no readable mark."""
     with suppress(OSError):
         return Path(os.fsdecode(path.read_bytes().removesuffix(b"\n")))
     return None

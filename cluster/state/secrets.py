@@ -102,6 +102,7 @@ def root_key_files(environment: Mapping[str, str]) -> list[Path]:
 
 
 def _given(environment: Mapping[str, str], name: str) -> str | None:
+    """Returns the variable `name`, or the content of the file that NAME_FILE names, or None. Raises ConfigError."""
     path = environment.get(f"{name}_FILE")
     if path is None:
         return environment.get(name)
@@ -172,7 +173,10 @@ def unseal(document: bytes, key: bytes) -> KeyPair:
 
 
 def identify_sealed(document: bytes) -> bytes:
-    """Returns a hash that identifies one call of `seal`. It stays the same when the document is rewrapped."""
+    """Returns a hash that identifies one call of `seal`. It stays the same when the document is rewrapped.
+
+    For that, `Vault.rewrap` stores the hash of the original document in the field "first".
+    """
     with suppress(ValueError, KeyError, TypeError):
         return bytes.fromhex(json.loads(document)["first"])
     return hashlib.sha256(document).digest()[:16]
