@@ -44,7 +44,10 @@ def find_alias(name: str) -> McAlias | None:
             )
         scheme, *keys, host = match.groups("")
         return McAlias(scheme + host, *keys)
-    return read_aliases().get(name) or (_find_own_node() if name == "local" else None)
+    alias = read_aliases().get(name)
+    if alias is None and name == "local":
+        return _find_own_node()
+    return alias
 
 
 def require_alias(target: str) -> McAlias:
@@ -94,7 +97,7 @@ def mc_directory() -> Path:
 
 
 def _find_own_node() -> McAlias:
-    """As in Bitnami's image, the alias has the root keys, provided that this user can read them."""
+    """Returns the alias of this container's node. As in Bitnami's image, it has the root keys if it can read them."""
     keys = _read_state("root-credentials.json")
     return McAlias(
         _read_state("endpoint.json").get("s3", "http://localhost:9000"),
@@ -104,6 +107,7 @@ def _find_own_node() -> McAlias:
 
 
 def _read_state(name: str) -> dict[str, str]:
+    """Returns a JSON file of the node's state directory, or an empty dictionary if it cannot be read."""
     state = Path(os.environ.get("STORECTL_STATE", "/state"))
     for directory in (state, state / "storectl-state"):
         with suppress(OSError, ValueError):

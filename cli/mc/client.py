@@ -48,9 +48,10 @@ class McClient:
     def send(
         self, method: str, bucket: str = "", key: str = "", *, accept: str = "", **parts: Any
     ) -> S3Answer:
-        """Sends a request with the `parts` of a RemoteRequest. The error `accept` is returned, without a body.
+        """Sends a request with the `parts` of a RemoteRequest, and retries it while the failure may be transient.
 
-        It waits for as long as the server says that it is not ready, as during an import.
+        If the server's error code is `accept`, the answer is returned without a body, and nothing is raised. It waits
+        for as long as the server says that it is not ready, as during an import.
         """
         request = RemoteRequest(method, bucket, key, **parts)
         request = attrs.evolve(request, headers={**request.headers, **self._token})
@@ -61,9 +62,12 @@ class McClient:
             except RemoteError as error:
                 if error.code == accept:
                     return S3Answer(error.status, {}, b"")
-                may_pass = error.status == 503 or error.code in {"ConnectError", "ConnectTimeout"}
+                is_transient = error.status == 503 or error.code in {
+                    "ConnectError",
+                    "ConnectTimeout",
+                }
                 pause = next(pauses, None)
-                if not may_pass or pause is None:
+                if not is_transient or pause is None:
                     raise McError(str(error), error.code) from error
                 time.sleep(pause)
                 if error.status == 503:
@@ -79,9 +83,10 @@ class McClient:
         accept: str = "",
         **query: str,
     ) -> Any:
-        """Calls MinIO's admin API, as in "PUT add-user", with bytes or JSON.
+        """Calls a `route` of MinIO's admin API, such as "PUT add-user", and returns the JSON of the answer, or None.
 
-        Returns the JSON of the answer, or None.
+        A `body` that is not bytes is sent as JSON. `encrypts` and `decrypts` say whether MinIO encrypts the request and
+        the answer of this route with the secret key. `accept` is as in `send`.
         """
         method, name = route.split()
         secret = self._remote.secret_key

@@ -23,10 +23,19 @@ _PAUSE_SECONDS = 0.5
 @click.option("--maintenance", is_flag=True, help="Wait until this node can be stopped.")
 def _ready(alias: str, *, cluster_read: bool, maintenance: bool) -> None:
     """Wait until a server is ready."""
-    check = "cluster/read" if cluster_read else "cluster" if maintenance else "ready"
-    check += "?maintenance=true" if maintenance else ""
-    while (answer := ask_health(require_alias(alias).url, check))[0] != 200:
-        say(f"The cluster '{alias}' is not ready: {answer[1]}", alias=alias, healthy=False)
+    if cluster_read:
+        check = "cluster/read"
+    elif maintenance:
+        check = "cluster"
+    else:
+        check = "ready"
+    if maintenance:
+        check += "?maintenance=true"
+    while True:
+        status, reason = ask_health(require_alias(alias).url, check)
+        if status == 200:
+            break
+        say(f"The cluster '{alias}' is not ready: {reason}", alias=alias, healthy=False)
         time.sleep(_PAUSE_SECONDS)
     say(f"The cluster '{alias}' is ready", alias=alias, healthy=True)
 
@@ -49,7 +58,8 @@ def _ping(alias: str, *, count: int | None, waits: bool, interval: int) -> None:
         if status == 200 or reason.startswith("importing"):
             say(f"{number:3}: {url}   status=ok", counter=number)
             return
-        if number == count or not (count or waits):
+        is_single_attempt = not count and not waits
+        if is_single_attempt or number == count:
             raise McError(f"{alias} is not ready: {reason}")
         time.sleep(interval)
 

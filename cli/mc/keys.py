@@ -40,9 +40,8 @@ def _key_options(command: Callable[..., None]) -> Callable[..., None]:
 def _add(alias: McClient, user: str, access_key: str, **options: Any) -> None:
     """Create an access key, by default a random one of the caller's."""
     new = {"targetUser": user, "accessKey": access_key} | _read_options(**options)
-    credentials = alias.admin("PUT add-service-account", new, encrypts=True, decrypts=True)[
-        "credentials"
-    ]
+    answer = alias.admin("PUT add-service-account", new, encrypts=True, decrypts=True)
+    credentials = answer["credentials"]
     text = f"Access Key: {credentials['accessKey']}\nSecret Key: {credentials['secretKey']}"
     say(f"{text}\nExpiration: {_expiry_of(credentials)}", **credentials, accountStatus="enabled")
 
@@ -53,6 +52,7 @@ def _add(alias: McClient, user: str, access_key: str, **options: Any) -> None:
 @_key_options
 def _edit(alias: McClient, key: str, **options: Any) -> None:
     """Change an access key."""
+    # The fields have a prefix here, as in "newSecretKey".
     change = {
         f"new{name[0].upper()}{name[1:]}": value for name, value in _read_options(**options).items()
     }
@@ -112,6 +112,7 @@ def _read_options(
     expiry_duration: str | None,
     label: str | None,
 ) -> dict[str, object]:
+    """Returns the fields of MinIO's admin API for the options of a key. Raises McError."""
     if label:
         print("mc: storectl does not store the name or the description of a key", file=sys.stderr)
     if expiry and expiry_duration:
@@ -127,9 +128,8 @@ def _read_options(
         if expiry:
             fields["expiration"] = datetime.fromisoformat(expiry).astimezone(UTC).isoformat()
         if expiry_duration:
-            fields["expiration"] = (
-                datetime.now(UTC) + _parse_duration(expiry_duration)
-            ).isoformat()
+            expires_at = datetime.now(UTC) + _parse_duration(expiry_duration)
+            fields["expiration"] = expires_at.isoformat()
     except (ValueError, OverflowError) as error:
         raise McError(f"the policy or the expiry is invalid: {error}") from error
     return fields

@@ -123,6 +123,7 @@ def _take_options(arguments: Sequence[str]) -> tuple[McOptions, list[str]]:
 
 
 def _respell(words: list[str]) -> list[str]:
+    """Returns the command line with the current spelling of its command."""
     if words[0] == "policy":
         notice = (
             "`mc policy` runs as `mc anonymous`, although recent releases of MinIO's client skip it"
@@ -139,7 +140,9 @@ def _find_command(words: Sequence[str]) -> tuple[click.Command, list[str]]:
     """Returns a command and the words that name it. Raises McError."""
     module = next((name for name, commands in _MODULES.items() if words[0] in commands), None)
     if module is None:
-        raise McError(_describe_missing(words[: 2 if words[0] == "idp" else 1]))
+        # What replaces `mc idp` depends on its next word.
+        name_length = 2 if words[0] == "idp" else 1
+        raise McError(_describe_missing(words[:name_length]))
     command = getattr(importlib.import_module(f"cli.mc.{module}"), f"MC_{module.upper()}")
     names: list[str] = []
     for word in words:
@@ -153,6 +156,7 @@ def _find_command(words: Sequence[str]) -> tuple[click.Command, list[str]]:
 
 
 def _describe_missing(words: Sequence[str]) -> str:
+    """Returns the error for a command or an option that this program lacks, with what to use instead."""
     instead = next(
         (_EQUIVALENTS[word] for word in reversed(words) if word in _EQUIVALENTS), _ANY_CLIENT
     )

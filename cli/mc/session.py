@@ -63,9 +63,11 @@ def for_each_target(targets: Iterable[str], work: Callable[[str], None]) -> None
 
 def given_or_read(value: str | None, prompt: str) -> str:
     """Returns an argument, or a line of standard input if it was left out."""
-    if value is None and sys.stdin.isatty():
+    if value is not None:
+        return value
+    if sys.stdin.isatty():
         return str(click.prompt(prompt, hide_input=True))
-    return sys.stdin.readline().strip() if value is None else value
+    return sys.stdin.readline().strip()
 
 
 def also_named(group: click.Group, name: str) -> Callable[[click.Command], click.Command]:

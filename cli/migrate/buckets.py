@@ -82,6 +82,10 @@ async def _has_new_versions(
     listed_key: ListedKey | None,
     originals: SourceListing,
 ) -> bool:
+    """Returns whether the source has a version that MinIO has stored since the import, and no catch-up has added.
+
+    It examines `listed_key`, and then consumes the rest of the listing `originals`.
+    """
     period_ms = catch_up.period_ms(bucket.run.target.now())
     while listed_key is not None:
         was_added = partial(catch_up.was_added, bucket.name, listed_key.key)
@@ -94,6 +98,7 @@ async def _has_new_versions(
 async def _migrate_keys(
     bucket: BucketMigration, first: ListedKey | None, originals: SourceListing
 ) -> None:
+    """Migrates all keys in parallel. `first` has already been taken from the listing `originals`."""
     jobs, pending = trio.open_memory_channel[_Job](_KEYS_AHEAD)
 
     async def work() -> None:
@@ -120,7 +125,7 @@ async def _merge_listings(
     strings by code point, which is the order of their UTF-8 bytes.
     """
     run = bucket.run
-    highest = ""
+    highest_key = ""
     copies = KeyListing(run.target, bucket.name)
     try:
         copy = await copies.next()
@@ -138,9 +143,9 @@ async def _merge_listings(
         if copy is not None and copy.key == original.key:
             key_copies = copy.versions
             copy = await copies.next()
-        elif original.key < highest:  # servers that keep objects as files may list out of order
+        elif original.key < highest_key:  # servers that keep objects as files may list out of order
             key_copies = await list_key(run.target, bucket.name, original.key)
-        highest = max(highest, original.key)
+        highest_key = max(highest_key, original.key)
         await jobs.send((original.key, original.versions, key_copies))
         original = await originals.next()
 

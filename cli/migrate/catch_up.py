@@ -62,11 +62,11 @@ class CatchUp:
         return range(self.volume.imported_ms + 1, int(now * 1000) + _SKEW_MS)
 
     def was_added(self, bucket: str, key: str = "", version: ListedVersion | None = None) -> bool:
-        """Returns whether a catch-up has added a version, or else the bucket."""
+        """Returns whether a catch-up has added a version or, if no key is given, the bucket itself."""
         return _digest(bucket, key, version) in self._added
 
     def note_added(self, bucket: str, key: str = "", version: ListedVersion | None = None) -> None:
-        """Records that the target has a version, or else the bucket. Raises OSError."""
+        """Records that the target has a version or, if no key is given, the bucket itself. Raises OSError."""
         self._note(_digest(bucket, key, version))
 
     def was_held(self, bucket: str, key: str, version: ListedVersion) -> bool:
@@ -132,6 +132,7 @@ def _open_list(home: Path) -> Iterator[BinaryIO]:
 
 
 def _digest(bucket: str, key: str, version: ListedVersion | None) -> bytes:
+    """Returns the entry that stands for an added version or bucket in the list of additions."""
     fields: list[object] = [bucket, key]
     if version is not None:
         fields += [version.version_id or NULL, version.second, version.size, version.etag]
@@ -141,7 +142,10 @@ def _digest(bucket: str, key: str, version: ListedVersion | None) -> bytes:
 def _digest_event(
     event: Literal["held", "offered"], bucket: str, key: str, version: ListedVersion
 ) -> bytes:
-    """Leaves out the size and the ETag, which the node cannot read from all of MinIO's files."""
+    """Returns the entry that stands for an event of a version in the list of additions.
+
+    It leaves out the size and the ETag, which the node cannot read from all of MinIO's files.
+    """
     return _hash([bucket, key, event, version.second])
 
 

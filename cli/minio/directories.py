@@ -35,6 +35,7 @@ class NewDirectories:
                 emit(event)
 
     def _poll(self, state: Path) -> list[object]:
+        """Makes buckets of the entries that have appeared, and returns the events for the log. Blocking."""
         events: list[object] = []
         # If the volume or the node does not answer, the next poll tries again.
         with suppress(OSError):
@@ -47,7 +48,10 @@ class NewDirectories:
 
 
 def _create_bucket(state: Path, entry: Path) -> list[object]:
-    """Returns the events for the log. Raises OSError if a later attempt may succeed."""
+    """Makes a bucket of a directory, if that is possible and necessary, and returns the events for the log.
+
+    Raises OSError if a later attempt may succeed.
+    """
     names, not_served = inspect_bucket_directories([entry])
     if not names:
         return []

@@ -22,11 +22,14 @@ _FILE = "minio-variables.json"
 
 
 def plan_removals(subjects: Collection[str], state: Path) -> list[PlanStep]:
-    """The Planner for what the variables declare now; see Provision.subject."""
+    """Returns the steps that remove what the variables have declared earlier, but no longer do.
+
+    `subjects` names what they declare now, such as "target NAME" or "ldap". It is remembered for later starts.
+    """
     before = _read(state)
     if not before.issuperset(subjects):
         _write(state, before.union(subjects))
-    # The directory comes last, because it may be refused.
+    # In this order the LDAP directory comes last, because its removal may be refused.
     gone = sorted(before.difference(subjects), reverse=True)
     return [PlanStep("delete", subject, (), partial(_remove, state, subject)) for subject in gone]
 

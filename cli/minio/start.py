@@ -82,6 +82,7 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
 
 
 def _add_import(launch: Launch, server: MinioServer, volumes: Sequence[Path]) -> Launch:
+    """Returns a launch that imports MinIO's volumes, after it has declared what their identities and buckets need."""
     from cli.minio.volume_import.service import MinioVolumeImport  # noqa: PLC0415 - other nodes need not load it
 
     root_user = server.environment.get("STORECTL_ROOT_ACCESS_KEY", "minioadmin")
@@ -98,6 +99,7 @@ def _add_import(launch: Launch, server: MinioServer, volumes: Sequence[Path]) ->
 
 
 def _add_ended_import(launch: Launch, volumes: Sequence[Path]) -> Launch:
+    """Returns a launch that still describes a finished import to `storectl migrate`, if there was one."""
     from cli.minio.volume_import.description import describe_ended_import  # noqa: PLC0415 - other nodes need not load it
 
     extension = describe_ended_import(volumes)
@@ -107,6 +109,7 @@ def _add_ended_import(launch: Launch, volumes: Sequence[Path]) -> Launch:
 
 
 def _plan(provision: Provision, state: Path) -> list[PlanStep]:
+    """Returns the steps that apply what a group of MINIO_* variables declares. Raises ConfigError."""
     try:
         declaration = msgspec.convert(provision.declare(partial(read_buckets, state)), Declaration)
     except msgspec.ValidationError as error:

@@ -11,7 +11,10 @@ _OWNER = b"<ID>02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4<
 
 
 async def is_minio(server: RemoteS3, buckets: Sequence[str]) -> bool:
-    """Judges by the list of buckets, or if the key may not read it, by those of objects. Raises RemoteError."""
+    """Returns whether a server is MinIO, by the owner or the Server header of a listing. Raises RemoteError.
+
+    It lists the buckets or, if the key may not do that, the objects of `buckets`.
+    """
     listings = [RemoteRequest("GET", name, query={"max-keys": "1"}) for name in buckets]
     for request in (RemoteRequest("GET"), *listings):
         try:
@@ -22,6 +25,6 @@ async def is_minio(server: RemoteS3, buckets: Sequence[str]) -> bool:
             continue
         if headers.get("server", "").startswith("MinIO") or _OWNER in body:
             return True
-        if b"<Owner>" in body:
+        if b"<Owner>" in body:  # another owner proves that it is not MinIO
             break
     return False

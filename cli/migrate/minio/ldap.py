@@ -50,12 +50,16 @@ def _external(
     own: Iterable[str],
     of_sts: Mapping[str, ExportedMapping],
 ) -> list[tuple[str, ExportedMapping]]:
+    """Returns the mappings whose names are not among MinIO's `own`, followed by those for temporary credentials."""
     others = [(name, mappings[name]) for name in sorted(mappings.keys() - own)]
     return [*others, *of_sts.items()]
 
 
 def look_up_entries(state: Path | None, export: IamExport) -> FoundEntries | None:
-    """Returns None if the export names no entry, or the target has no directory. Raises AdminError and OSError."""
+    """Returns those LDAP groups and people of the export that the target finds in its directory.
+
+    The result is None if the export names none, or the target has no directory. Raises AdminError and OSError.
+    """
     groups = {name for name, _ in external_groups(export) if as_dn(name)}
     people = {name for name, _ in external_users(export) if as_dn(name)}
     people |= {key.parent for key in export.svcaccts.values() if ldap_parent(key)}
@@ -90,6 +94,7 @@ def _unambiguous(names: set[str], resolved: set[str]) -> frozenset[str]:
 
 @contextmanager
 def _unless_missing() -> Iterator[None]:
+    """Suppresses an AdminError with status 404."""
     try:
         yield
     except AdminError as error:

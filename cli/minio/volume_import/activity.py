@@ -51,7 +51,8 @@ def require_stopped(volumes: Sequence[Path], activity: frozenset[int]) -> None:
     """Like `require_unused`, but first gives an idle MinIO up to 17 seconds to show itself, unless it has shut down."""
     last_ns = max(activity, default=0)
     stops = call_for_directories(lambda volume: _mtime_ns(volume / _WRITTEN_AT_STOP), volumes)
-    if max(stops.values(), default=0) < last_ns:
+    has_shut_down = max(stops.values(), default=0) >= last_ns
+    if not has_shut_down:
         age_seconds = max(0.0, time.time() - last_ns / 1e9)  # noqa: TID251 - it is compared with the time of a file
         for _ in range(int((_QUIET_SECONDS - age_seconds) / _POLL_SECONDS)):
             require_unused(volumes, activity)
@@ -67,7 +68,7 @@ def _last_use_ns(volume: Path) -> int:
 
 
 def _mtime_ns(path: Path) -> int:
-    """Returns 0 only for a file that cannot be found, although an archive may have given that time to others."""
+    """Returns a file's mtime, or 0 if it cannot be found. An mtime of 0, which archives may set, is returned as 1."""
     try:
         return max(1, path.lstat().st_mtime_ns)
     except OSError:

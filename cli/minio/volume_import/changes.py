@@ -26,7 +26,12 @@ _PAGE_VERSIONS = 500
 
 
 class VolumeChanges(NamedTuple):
-    """`consent` is the value of `import.ignored_changes` that accepts them, and `fingerprint` the one to store then."""
+    """The changes that MinIO has made since the import.
+
+    Attributes:
+        consent: The value of `import.ignored_changes` by which the operator accepts exactly these changes.
+        fingerprint: The fingerprint to store once they are accepted.
+    """
 
     consent: str
     fingerprint: str

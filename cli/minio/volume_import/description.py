@@ -98,7 +98,10 @@ def _read_description(volumes: Sequence[Path]) -> ImportedVolume | None:
 async def describe_import(
     core: Coordinator, originals: Originals, now_ms: int
 ) -> ImportedVolume | None:
-    """Returns None if the store has not imported the volumes. Raises ClusterError."""
+    """Returns the stored description of the import, or else derives one from its state and the volumes.
+
+    The result is None if the store has not imported the volumes. Raises ClusterError.
+    """
     if stored := await trio.to_thread.run_sync(_read_description, originals.paths):
         return stored
     state = await import_document(core.store.context.registers).read()

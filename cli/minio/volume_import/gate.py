@@ -39,7 +39,7 @@ class _Gate:
         self._frontiers = SizedCache[tuple[str, bytes, bytes], bytes](MIB)
 
     async def import_key(self, bucket: Bucket, key: bytes) -> None:
-        """See PendingKeys."""
+        """Gives a key of MinIO's its record, unless it has one or the bucket needs no import."""
         if keys := await self._open(bucket):
             # If the bucket is gone, the operation itself finds that out.
             with suppress(StaleBucketError), self._context.waits:
@@ -48,7 +48,10 @@ class _Gate:
     async def import_page(
         self, bucket: Bucket, query: PageQuery, list_page: Callable[[], Awaitable[ListedPage]]
     ) -> ListedPage:
-        """See PendingKeys."""
+        """Returns a page of a listing that lacks no key of MinIO's, after importing those that it needs.
+
+        `list_page` lists the page from the store alone. The *frontier* is the key below which all are imported.
+        """
         keys = await self._open(bucket)
         if keys is None:
             return await list_page()
@@ -68,6 +71,7 @@ class _Gate:
                     await imported.advance()
             except StaleBucketError:  # the listing itself finds out that the bucket is gone
                 return await list_page()
+            # A common prefix is imported only in part, so the frontier stops at the first of them.
             frontier = max(frontier, min([imported.frontier, *imported.prefixes]))
             self._frontiers.put(listing, frontier, len(query.prefix + query.start + frontier))
             complete = imported.cut(await list_page())
@@ -83,6 +87,7 @@ class _Gate:
         return AFTER_KEYS if position.bucket > bucket.name else b""
 
     async def _open(self, bucket: Bucket) -> BucketImport | None:
+        """Returns the importer of a bucket, or None if all keys are imported or the import has not created it."""
         if self._context.layout().import_stage != "keys":
             self._context.imports.keys = None
             return None

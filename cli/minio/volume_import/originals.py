@@ -103,6 +103,7 @@ def position_behind(batch: Sequence[VolumeKey], before: WalkPosition) -> WalkPos
 
 
 def _make_importable(volume_key: VolumeKey) -> VolumeKey:
+    """Returns a key with no more versions than a record holds. Raises UnavailableError if a gap may be transient."""
     for finding in volume_key.findings:
         if may_pass(finding.reason):
             raise UnavailableError(

@@ -35,7 +35,10 @@ class PageImport:
     prefixes: list[bytes] = attrs.field(factory=list)
 
     async def advance(self) -> int:
-        """Imports keys until they make up `limit` entries, or the page is due. Returns how many entries they are."""
+        """Imports keys until they yield the query's limit of entries, or its deadline is reached.
+
+        Returns the number of entries that they yield in a listing.
+        """
         query = self._query
         walk = self._walk(self.frontier)
         entries = 0
@@ -112,7 +115,7 @@ def end_of_page(page: Listing | VersionListing) -> bytes:
 
 
 def _decode_bound(bound: bytes) -> str:
-    """Returns the longest beginning that is UTF-8, which excludes no key that the bytes include."""
+    """Returns the longest prefix of a bound that is UTF-8. As a lower bound, it excludes no further key."""
     try:
         return bound.decode()
     except UnicodeDecodeError as error:

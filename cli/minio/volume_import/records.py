@@ -71,6 +71,7 @@ def is_original_of(original: ListedVersion, version: Version) -> bool:
 
 
 def _make_version(original: ListedVersion, order: bytes, ballot: Ballot) -> Version:
+    """Returns the version of a record for one on the volume. `order` is its sort key among the key's versions."""
     is_null = original.version_id == NULL
     foreign_id = UUID(original.version_id).bytes if original.version_id and not is_null else b""
     version = Version(

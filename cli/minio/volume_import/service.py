@@ -56,12 +56,12 @@ class MinioVolumeImport:
         )
 
     def connect(self, core: Coordinator) -> None:
-        """See VolumeImport."""
+        """Lets the object store of this process import keys and read data from the volumes."""
         self._core = core
         connect_store(core.store.context, self._originals)
 
     def hold(self, service: Handler, domains: Sequence[str], is_open: trio.Event) -> Handler:
-        """See VolumeImport."""
+        """Returns a handler that holds S3 requests back until `is_open` is set."""
         return HeldRequests(service, domains, is_open)
 
     async def run(
@@ -72,7 +72,7 @@ class MinioVolumeImport:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """See VolumeImport."""
+        """Does what must precede the first client, reports that as started, and continues in the background."""
         node = service.node
         originals = self._originals
         while node.waits is not None:  # noqa: ASYNC110 - the node itself retries at this interval

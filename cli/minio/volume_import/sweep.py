@@ -27,14 +27,14 @@ from cluster.objects.spill.registers import finish_move
 async def sweep_keys(run: ImportRun) -> None:
     """Continues the sweep to its end, and enters the next phase. Raises ClusterError."""
     report = MigrationReport()
-    first = run.originals.paths[0]
+    first_volume = run.originals.paths[0]
     async for batch in run.walk(run.state.position):
         for name, keys in groupby(batch, lambda volume_key: volume_key.bucket):
             await _import_keys(run, name, list(keys))
         findings = [finding for volume_key in batch for finding in _list_findings(volume_key)]
         if findings:
             lines = msgspec.json.Encoder().encode_lines(findings)
-            await run.originals.run(partial(append_to_report, first, lines))
+            await run.originals.run(partial(append_to_report, first_volume, lines))
         for finding in findings:
             report.add(finding)
         state = run.state
@@ -48,11 +48,11 @@ async def sweep_keys(run: ImportRun) -> None:
             gaps=state.gaps + sum(finding.is_loss for finding in findings),
         )
     state = run.state
-    _, room = await run.measure_space()
+    _, free_bytes = await run.measure_space()
     # Nothing rebuilds MinIO's shards after the loss of a drive. The copy must leave the clients some space, though.
-    copies = len(run.originals.volume.drives) > 1 and state.data_bytes < room * 3 // 4
+    will_copy = len(run.originals.volume.drives) > 1 and state.data_bytes < free_bytes * 3 // 4
     await run.save(
-        phase=ImportPhase.COPYING if copies else ImportPhase.RESTING, position=WalkPosition()
+        phase=ImportPhase.COPYING if will_copy else ImportPhase.RESTING, position=WalkPosition()
     )
     await run.publish_stage()
     for event in describe_findings(report):
@@ -60,7 +60,11 @@ async def sweep_keys(run: ImportRun) -> None:
     gaps = state.gaps + state.accepted_gaps
     run.emit(
         MinioImported(
-            len(state.buckets), state.versions, state.data_bytes, gaps, str(first / REPORT_FILE)
+            len(state.buckets),
+            state.versions,
+            state.data_bytes,
+            gaps,
+            str(first_volume / REPORT_FILE),
         )
     )
 

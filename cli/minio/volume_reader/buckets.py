@@ -96,6 +96,7 @@ def read_volume_bucket(volume: Volume, name: str) -> VolumeBucket:
 
 
 def _read_documents(volume: Volume, name: str) -> dict[str, bytes | None]:
+    """Returns the stored settings of a bucket by the names of their sub-resources. Raises GapError."""
     stored = volume.read_own(f"buckets/{name}/.metadata.bin")
     if stored is None:
         return {

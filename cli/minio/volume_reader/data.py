@@ -112,6 +112,8 @@ class StripedData:
 
 
 class _PartReader:
+    """Reads the blocks of one part from its shards. `stack` closes the files that it opens."""
+
     def __init__(self, data: StripedData, number: int, stack: ExitStack) -> None:
         self._data = data
         self._stack = stack
@@ -122,6 +124,7 @@ class _PartReader:
         self._gap = GAP_DATA
 
     def block(self, index: int, size: int) -> bytes:
+        """Returns the block with this index, which has `size` bytes. Raises GapError if too few shards are intact."""
         needed = self._needed
         hashes = self._data.hashes_all
         count = needed if hashes else needed + 1  # a spare piece takes the place of the checksums
@@ -146,6 +149,7 @@ class _PartReader:
                 self._shards.append(shard)
 
     def _piece(self, shard: HeldShard, offset: int, size: int, *, hashes: bool) -> bytes:
+        """Reads a shard's piece of a block, whose checksum is at `offset`, and verifies it if `hashes` is set."""
         with as_gap(GAP_DATA):
             file, start = self._files.get(shard) or self._open(shard)
             piece = _read_exactly(file, self._piece_bytes(size), start + offset + HIGHWAY_BYTES)
@@ -158,6 +162,7 @@ class _PartReader:
         return (block_bytes + self._needed - 1) // self._needed
 
     def _open(self, shard: HeldShard) -> tuple[BinaryIO, int]:
+        """Opens a shard, and returns its file and its offset in that. Raises GapError."""
         # The metadata has a flag for inline data, but some releases lose it when they copy an object onto itself.
         file = open_regular(shard.drive, self._path)
         start = 0

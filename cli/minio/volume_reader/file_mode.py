@@ -58,6 +58,7 @@ class FileVolume(Volume):
         return self.find(bucket, entry.path)
 
     def _version(self, path: str) -> VolumeVersion | None:
+        """Returns the only version of the file or empty directory at `path`, or None if there is none."""
         [drive] = self.drives
         if path.endswith("/"):
             time_ns = empty_directory_time_ns(drive, path[:-1])

@@ -60,6 +60,7 @@ def read_identities(volume: Volume, report: MigrationReport) -> IamExport:
 
 
 def _exported(kind: str, text: bytes) -> object:
+    """Converts a stored entry to the form that it has in the file `kind` of an export."""
     stored = _OBJECT.decode(text)
     if kind == "policies":
         return stored.get("Policy", stored)

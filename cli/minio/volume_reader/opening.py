@@ -120,6 +120,7 @@ def _read_format(path: Path) -> _Format:
 
 
 def _set_of(ids: Sequence[str], drives: Mapping[str, Path]) -> ErasureSet:
+    """Returns the erasure set of the drives with these `ids`, as far as `drives` has their paths."""
     positions = {
         drives[drive_id]: position for position, drive_id in enumerate(ids) if drive_id in drives
     }

@@ -119,6 +119,7 @@ class _Listing:
         return None
 
     def _read_page(self) -> int:
+        """Reads the next keys, and returns their number of versions and findings, which is 0 at the end. Blocking."""
         count = 0
         while count < _PAGE_VERSIONS and (volume_key := next(self._keys, None)):
             self._page.append(volume_key)

@@ -113,6 +113,7 @@ def describe_stored(
 
 
 def _require_plain(metadata: Mapping[str, bytes]) -> None:
+    """Raises GapError if MinIO has encrypted, compressed or tiered the data."""
     if f"{_INTERNAL}server-side-encryption-sealed-key" in metadata:
         raise gaps.GapError(gaps.GAP_CUSTOMER_KEY)
     if any(name.startswith(_INTERNAL) and "encrypt" in name for name in metadata):

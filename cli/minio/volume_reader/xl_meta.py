@@ -122,7 +122,9 @@ def parse_xl_meta(file: BinaryIO, memory_bytes: int) -> list[XlVersion]:
         table = _string(file, limit)
         _require(_number(file) == xxhash.xxh64_intdigest(table) & 0xFFFFFFFF)
         entries = io.BytesIO(table)
-        if max(_number(entries), _number(entries)) > _NEWEST_ENCODING:
+        header_encoding = _number(entries)
+        entry_encoding = _number(entries)
+        if max(header_encoding, entry_encoding) > _NEWEST_ENCODING:
             raise GapError(GAP_FORMAT)
         inline = _inline_offsets(file, memory_bytes // _VERSION_BYTES)
         versions = []
@@ -175,7 +177,10 @@ def _version_of(entry: _Entry, inline: Mapping[bytes, int]) -> XlVersion:
 
 
 def _inline_offsets(file: BinaryIO, limit: int) -> dict[bytes, int]:
-    """Stops at any damage, which then affects only the data of the remaining versions."""
+    """Returns the offsets of at most `limit` inline shards, by version id.
+
+    It stops at any damage, which then affects only the data of the remaining versions.
+    """
     offsets: dict[bytes, int] = {}
     with suppress(ValueError):
         _require(file.read(1) == b"\1")

@@ -32,7 +32,11 @@ def remove_minio_files(
     is_dry_run: bool,
     yes: bool,
 ) -> None:
-    """Raises ConfigError if the removal is refused, and OSError if it has stalled."""
+    """Has the node survey the volumes, asks for consent, and waits until MinIO's files are removed.
+
+    A removal that was confirmed earlier is only followed. Raises ConfigError if the removal is refused, and OSError if
+    it has stalled.
+    """
     if not _is_importing(volumes, state):
         paragraph("These directories hold no files of MinIO's.")
         return
@@ -63,7 +67,10 @@ def remove_minio_files(
 
 
 def _is_importing(volumes: Sequence[Path], state: Path) -> bool:
-    """Raises ConfigError if there are files, but the node imports other volumes or none."""
+    """Returns False if there is neither an import nor a file of MinIO's, and otherwise True.
+
+    Raises ConfigError if the node imports other volumes, or none although these have files.
+    """
     try:
         own = send_request(state, api.GetMinioImport()).volumes
     except (AdminError, OSError) as error:
@@ -81,6 +88,7 @@ def _is_importing(volumes: Sequence[Path], state: Path) -> bool:
 
 
 def _follow(state: Path, is_done: Callable[[api.MinioImportStatus], bool]) -> api.MinioImportStatus:
+    """Polls the import and prints its progress until `is_done`. Raises OSError if it has stalled."""
     polls = count(1)
     while True:
         status = call_node(state, api.GetMinioImport())
@@ -97,6 +105,7 @@ def _follow(state: Path, is_done: Callable[[api.MinioImportStatus], bool]) -> ap
 
 
 def _judge(survey: api.RemovalSurvey, *, accepts_loss: bool) -> None:
+    """Prints the result of a survey, and raises ConfigError if the removal must not begin."""
     if survey.failure:
         raise ConfigError(f"nothing was removed: {survey.failure}")
     paragraph(
@@ -128,6 +137,7 @@ def _judge(survey: api.RemovalSurvey, *, accepts_loss: bool) -> None:
 
 
 def _confirm_missing(missing: int, *, can_ask: bool) -> None:
+    """Asks for consent to lose the versions that the store lacks. Raises ConfigError if it cannot ask."""
     risk = f"MinIO's files may hold the only copy of {plural(missing, 'version')} that the store does not have"
     if not can_ask:
         raise ConfigError(

@@ -62,6 +62,7 @@ def directory_of(original: ListedVersion) -> str:
 
 
 def _is_copy(original: ListedVersion, version: Version) -> bool:
+    """Returns whether an imported version with its own data has the kind, size, ETag and time of the original."""
     if version.external is not None or not version.is_imported:
         return False
     if version.delete_marker != original.is_marker:

@@ -89,6 +89,7 @@ def explain_refused_removal(space: MoveSpace) -> str:
 async def _survey_key(
     run: ImportRun, survey: RemovalSurvey, report: MigrationReport, volume_key: VolumeKey
 ) -> Sequence[VersionPair]:
+    """Counts each version of a key in the survey, reports its findings, and returns the pairs of its versions."""
     key = await StoredKey.read(run, volume_key)
     # The findings about unreadable versions are replaced by those about the ones that the store still lacks.
     reasons = {

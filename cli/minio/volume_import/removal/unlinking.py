@@ -117,6 +117,7 @@ def remove_discarded(paths: Sequence[Path]) -> None:
 
 
 def _locate(volume: Volume, volume_key: VolumeKey) -> list[str]:
+    """Returns the components of the path from a drive to a key's xl.meta or, in file-system mode, to its file."""
     path = (
         volume_key.key
         if isinstance(volume, FileVolume)
@@ -131,6 +132,7 @@ def _list_names(directory: int) -> list[str]:
 
 
 def _stat_parts(drive: Path, names: Sequence[str]) -> list[os.stat_result]:
+    """Returns the status of the parts in a data directory, and of the directory if it holds nothing else."""
     files = []
     with _if_there(), open_below(drive, names) as directory:
         entries = _list_names(directory)

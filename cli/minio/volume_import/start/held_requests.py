@@ -23,7 +23,7 @@ class HeldRequests:
     _is_open: trio.Event
 
     async def handle(self, head: RequestHead, body: RequestBody) -> Response:
-        """See Handler."""
+        """Passes a health check on at once, and holds any other request for up to 20 seconds."""
         is_check = head.path.startswith((HEALTH_PREFIX, MINIO_HEALTH_PREFIX))
         if is_check and host_bucket(head, self._domains) is None:
             return await self._service.handle(head, body)

@@ -43,15 +43,15 @@ async def _load_state(run: ImportRun, activity: frozenset[int]) -> None:
     if layout.import_stage or not is_complete:
         run.state = await import_document(node.registers).read()
     if run.state.phase is ImportPhase.ENDED:
-        if activity <= run.state.activity:
+        if activity <= run.state.activity:  # no files of MinIO's have appeared since
             return
-    elif run.state.phase is not ImportPhase.UNBEGUN:
+    elif run.state.phase is not ImportPhase.UNBEGUN:  # an import is under way
         return
     elif record is not None and not is_complete:
         run.state = replace(run.state, phase=ImportPhase.PREPARING)
         return
     elif record is None and len(layout.nodes) == 1 and not await node.store.list_buckets(limit=1):
-        return
+        return  # the store is new, so the import can begin
     if record is None or not is_complete:  # the store has had clients, but not from these files
         record = ImportRecord(cluster=layout.cluster.hex(), fingerprint="", is_complete=True)
     run.record = record
@@ -66,6 +66,10 @@ def _hold_clients(run: ImportRun, step: str) -> None:
 
 
 async def _check_for_changes(run: ImportRun, activity: frozenset[int], ignored: str) -> None:
+    """Compares the volumes with what was imported, and stores the new `activity` if the node may serve.
+
+    Raises ConfigError if they differ, unless `ignored`, the setting import.ignored_changes, accepts that difference.
+    """
     originals = run.originals
     try:
         await originals.run(lambda: originals.volume)

@@ -30,8 +30,8 @@ _FILE_BYTES = 4096  # the least that a file takes
 _LONGEST_BALLOT = Ballot(MAX_HLC, 0, 1 << 63)
 
 
-def sample_keys(originals: Originals, report: MigrationReport, room: int) -> None:
-    """Reports the gaps in the sample. Raises ConfigError if all records take more than `room` bytes.
+def sample_keys(originals: Originals, report: MigrationReport, free_bytes: int) -> None:
+    """Reports the gaps in the sample. Raises ConfigError if all records take more than `free_bytes`.
 
     All keys are read only if the number of files on the file system leaves that in doubt.
     """
@@ -49,14 +49,16 @@ def sample_keys(originals: Originals, report: MigrationReport, room: int) -> Non
             for finding in volume_key.findings:
                 if finding.is_loss:
                     report.add(finding)
-    needed = sum(sizes)
-    if walks and needed * _bound_keys(originals.volume) > room * len(sizes):
-        needed = sum(map(_estimate_record, originals.walk_all()))
-    if needed > room:
+    needed_bytes = sum(sizes)
+    # The sample's average record, times the most keys that there can be, is compared with the free space.
+    if walks and needed_bytes * _bound_keys(originals.volume) > free_bytes * len(sizes):
+        needed_bytes = sum(map(_estimate_record, originals.walk_all()))
+    if needed_bytes > free_bytes:
         raise ConfigError(
-            f"the records of MinIO's objects take about {format_size(needed)}, but only {format_size(room)} is free "
-            "beyond the reserve (drive.min_free_mib). Nothing was imported, and MinIO's files are unchanged. Free some "
-            "space or enlarge the volumes, or start a node on others and copy the data with `storectl migrate`"
+            f"the records of MinIO's objects take about {format_size(needed_bytes)}, but only "
+            f"{format_size(free_bytes)} is free beyond the reserve (drive.min_free_mib). Nothing was imported, and "
+            "MinIO's files are unchanged. Free some space or enlarge the volumes, or start a node on others and copy "
+            "the data with `storectl migrate`"
         )
 
 
