@@ -11,7 +11,6 @@ from cluster.base.errors import ConfigError
 from cluster.base.version import __version__
 
 FIRST_LEVEL: Final = 1  # the level of a layout or a node that names none
-THIRD_LEVEL: Final = 3  # the formats that storectl 1.2 adds
 FOURTH_LEVEL: Final = 4  # the formats that storectl 1.3 adds
 OLDEST_LEVEL: Final = 4  # the lowest level at which this version serves a store
 SUPPORTED_LEVEL: Final = 4  # the highest one

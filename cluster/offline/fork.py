@@ -52,7 +52,6 @@ from cluster.state.directory import (
 from cluster.state.durable_files import create_directory, sync_directory
 from cluster.state.fork_identity import ForkIdentity, read_fork_identity, write_fork_identity
 from cluster.state.key_shares import combine_shares
-from cluster.state.locations import only_directories
 from cluster.state.mirror import write_mirrored
 from cluster.state.ownership import require_own_directory
 from cluster.topology.agreement import read_copy
@@ -120,15 +119,11 @@ class CopiedNode:
         record = self.record
         if record is None or record.cluster != identity.parent or self.find_interrupted():
             return False
-        if record.directory is not None:
-            present = self.state.locate()
-            # A container has the same directory at another path.
-            return present.path == record.directory.path or present.inode == record.directory.inode
-        # Version 1.0 has not recorded the directory. It may be the original's if that has its drives here.
-        return any(
-            found.format is not None and found.format.cluster == identity.parent
-            for found in inspect_directories(only_directories(record.drives.values()))
-        )
+        if record.directory is None:  # no node has run with it
+            return False
+        present = self.state.locate()
+        # A container has the same directory at another path.
+        return present.path == record.directory.path or present.inode == record.directory.inode
 
     def find_interrupted(self) -> ForkIdentity | None:
         """Returns the identity with which an interrupted command has begun, if any. Raises ConfigError."""

@@ -101,7 +101,7 @@ class Index(SqlIndex[apsw.Connection]):
         if writable:
             self._create()
             keep_log(self.path)
-            Path(f"{self.path}-shm").unlink(missing_ok=True)  # from storectl 1.1 or another program
+            Path(f"{self.path}-shm").unlink(missing_ok=True)  # left by another program
             create_triggers(self._db)
             create_total_triggers(self._db)
         else:

@@ -5,7 +5,6 @@ and results: `buckets`, `writes`, `reads` and `listings`. The S3 layer keeps its
 bytes that it encodes itself.
 """
 
-from cluster.layout.levels import FOURTH_LEVEL
 from cluster.metadata.scan import is_page_due
 from cluster.objects.model.buckets import Bucket, Quota, Sharing, Versioning
 from cluster.objects.model.listings import (
@@ -62,7 +61,6 @@ from cluster.register.version_ids import (
 
 __all__ = [  # The S3 layer imports only this module, so it re-exports types of lower layers.
     "FOREIGN_PATTERN",
-    "FOURTH_LEVEL",
     "MAX_FOREIGN_ORDER",
     "NULL",
     "NULL_VERSION",

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from cluster.access.keyring import ClusterKeys
 from cluster.base.errors import ConfigError, SealedError, UnavailableError
-from cluster.layout.levels import FOURTH_LEVEL, THIRD_LEVEL
+from cluster.layout.levels import FOURTH_LEVEL, OLDEST_FORMED_LEVEL
 from cluster.state.directory import CREDENTIALS_FILE, KEY_FILE, PAST_ROOTS_FILE, StateDirectory
 from cluster.state.mirror import write_mirrored
 from cluster.state.secrets import KeyPair
@@ -190,7 +190,7 @@ async def test_a_single_node_does_not_undo_a_rotation(world, keyring):
 
 @with_keyrings
 async def test_after_a_rotation_without_a_history_only_an_operator_adopts_a_pair(world, keyring):
-    restart = partial(start, keyring, "a", formed_level=THIRD_LEVEL)
+    restart = partial(start, keyring, "a", formed_level=OLDEST_FORMED_LEVEL)
     node = await restart(GIVEN)
     rotated = await node._access.access_keys.rotate_root()  # as version 1.2 did
     for given in rotated, GIVEN, SECOND:
@@ -203,16 +203,18 @@ async def test_after_a_rotation_without_a_history_only_an_operator_adopts_a_pair
 @with_keyrings
 async def test_an_older_store_that_was_never_rotated_adopts_a_new_pair(world, keyring):
     for given, in_force in (GIVEN, GIVEN), (SECOND, SECOND), (GIVEN, SECOND):
-        assert file_of(await start(keyring, "a", given, formed_level=THIRD_LEVEL)) == in_force
+        assert (
+            file_of(await start(keyring, "a", given, formed_level=OLDEST_FORMED_LEVEL)) == in_force
+        )
 
 
 @with_keyrings
 async def test_a_pair_that_was_replaced_before_the_upgrade_is_not_adopted_again(world, keyring):
-    node = await start(keyring, "a", SECOND, formed_level=THIRD_LEVEL)
+    node = await start(keyring, "a", SECOND, formed_level=OLDEST_FORMED_LEVEL)
     former = await node._history._hash(GIVEN)
     write_mirrored(node.directory.path / PAST_ROOTS_FILE, f"{former.hex()}\n".encode())
     for given, in_force in (GIVEN, SECOND), (THIRD, THIRD):
-        node = keyring("a", given, adopts_given=True, formed_level=THIRD_LEVEL)
+        node = keyring("a", given, adopts_given=True, formed_level=OLDEST_FORMED_LEVEL)
         await node.open()
         assert file_of(node) == in_force
 

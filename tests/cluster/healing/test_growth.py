@@ -38,7 +38,7 @@ async def add_drives(world, nursery, *numbers):
 
 async def test_no_set_forms_by_itself(autojump_clock):
     async with growing() as (world, driver, nursery):
-        assert world.layout.auto_grow  # as in the stores of version 1.0
+        assert world.layout.auto_grow  # the field is reserved, and has no effect
         nursery.start_soon(driver.run)
         await add_drives(world, nursery, 10, 11, 12)
         await trio.sleep(120)

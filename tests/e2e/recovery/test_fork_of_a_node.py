@@ -1,4 +1,4 @@
-"""Forks of a store with one node: from copied state, after interruptions, at the original's paths, and from 1.0."""
+"""Forks of a store with one node: from copied state, after interruptions, at the original's paths, and from 1.2."""
 
 import json
 import shutil
@@ -138,19 +138,11 @@ def test_the_drives_of_a_store_that_once_moved_are_not_mistaken_for_copies(origi
     assert "add --same-paths" in fork(moved, parent, *given, status=exits.CONFIG)
 
 
-@pytest.mark.parametrize("is_of_first_release", [False, True])
-def test_a_fork_leaves_the_state_directory_of_a_stopped_original_alone(
-    original, tmp_path, is_of_first_release
-):
+def test_a_fork_leaves_the_state_directory_of_a_stopped_original_alone(original, tmp_path):
     node, parent = original
     copy = copy_of(node, tmp_path / "copy")
-    if is_of_first_release:
-        record = json.loads((copy.state / NODE_FILE).read_text())
-        del record["directory"]
-        (copy.state / NODE_FILE).write_text(json.dumps(record))
-    else:
-        shutil.rmtree(copy.state)
-        copy.state.symlink_to(node.state)
+    shutil.rmtree(copy.state)
+    copy.state.symlink_to(node.state)
     before = {path.name: path.stat().st_mtime_ns for path in copy.state.iterdir()}
     assert "state directory of the original" in fork(copy, parent, status=exits.CONFIG)
     assert {path.name: path.stat().st_mtime_ns for path in copy.state.iterdir()} == before
