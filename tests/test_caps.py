@@ -28,7 +28,7 @@ CAPS = {
     "classes of queues": 6,
     "classes of caches": 3,
     "commands": 221,
-    "settings": 72,
+    "settings": 71,
 }
 
 

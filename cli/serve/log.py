@@ -106,6 +106,7 @@ _WARNINGS = frozenset(
         "GrpcListenerUnencrypted",
         "MinioBucketShadowed",
         "MinioVariablesIgnored",
+        "SettingRemoved",
         "StateVariableTaken",
         "MinioSettingUnused",
         "MinioRootMissing",

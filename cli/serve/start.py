@@ -79,6 +79,13 @@ class JoinFileDamaged(msgspec.Struct, frozen=True):
     )
 
 
+class SettingRemoved(msgspec.Struct, frozen=True):
+    """Event: the configuration file has a setting that no longer exists."""
+
+    setting: str
+    advice: str = "it has no effect: delete it from the configuration file"
+
+
 def start_node(
     config_file: Path | None,
     flags: Mapping[str, Any],
@@ -105,7 +112,7 @@ def start_node(
         options = attrs.evolve(
             options, take_over_from=take_over_from, adopts_root=launch.adopts_root
         )
-        settings = LiveConfig(lambda: launch.adjust(load_config(config_file, os.environ, flags)))
+        settings = _load_settings(config_file, flags, launch)
         config = settings.current
         if config.replace_volumes != "never" and options.secret is None and secret_file is None:
             raise ConfigError(
@@ -139,6 +146,18 @@ def start_node(
             _run_with_gateways(settings, options, shared, extensions, launch)
         else:
             trio.run(serve, settings, options, shared, extensions, launch)
+
+
+def _load_settings(
+    config_file: Path | None, flags: Mapping[str, Any], launch: Launch
+) -> LiveConfig:
+    """Returns the reloadable settings, and warns of those in the file that no longer exist. Raises ConfigError."""
+    removed: set[str] = set()
+    settings = LiveConfig(
+        lambda: launch.adjust(load_config(config_file, os.environ, flags, removed.add))
+    )
+    _log_events(settings.current, *map(SettingRemoved, removed))
+    return settings
 
 
 def _load_extensions(

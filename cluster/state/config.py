@@ -8,7 +8,7 @@ import ipaddress
 import os
 import re
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal, get_args, get_origin
 from urllib.parse import urlsplit
@@ -22,6 +22,8 @@ from cluster.state.locations import DriveLocation, is_url, parse_location
 
 OR_ANY_PORT = ",0"  # may follow the port of admin.listen
 ENVIRONMENT_PREFIX = "STORECTL_"
+# The previous release has accepted these without effect, so a file that still has one must not stop its node.
+_REMOVED_SETTINGS = frozenset({"healing.auto_replace"})
 _EXTENSION_TABLES = "ext"
 _MAX_RANGE = 1000  # the most names to which one pair of braces expands
 BUFFERS_MIB = 64  # per process, unless the operator sets a budget for the node
@@ -325,11 +327,6 @@ class Config:
         "A drive is out of service while one of its system calls has taken longer than this.",
         least=0.5,
     )
-    auto_replace: bool = _setting(
-        "healing.auto_replace",
-        False,
-        "Has no effect; see healing.rebuild_drive_minutes.",
-    )
     rebuild_drive_minutes: float = _setting(
         "healing.rebuild_drive_minutes",
         30.0,
@@ -531,16 +528,25 @@ def _split_address(name: str, text: str) -> tuple[str, int]:
 
 
 def load_config(
-    path: Path | None, environment: Mapping[str, str], flags: Mapping[str, Any]
+    path: Path | None,
+    environment: Mapping[str, str],
+    flags: Mapping[str, Any],
+    report_removed: Callable[[str], None] = lambda _name: None,
 ) -> Config:
-    """Loads the settings, ignoring flags that are None. Raises a ConfigError that names the invalid setting."""
+    """Loads the settings, ignoring flags that are None. Raises a ConfigError that names the invalid setting.
+
+    `report_removed` is called with the name of each setting in the file that no longer exists.
+    """
     fields = {field.metadata["name"]: field for field in attrs.fields(Config)}
     values: dict[str, Any] = {}
     if path is not None:
         for name, value in _flatten(_read(path)).items():
-            if name not in fields:
+            if name in fields:
+                values[fields[name].name] = _convert(fields[name], value)
+            elif name in _REMOVED_SETTINGS:
+                report_removed(name)
+            else:
                 raise ConfigError(f"{path}: unknown setting {name}")
-            values[fields[name].name] = _convert(fields[name], value)
     for name, field in fields.items():
         text = environment.get(ENVIRONMENT_PREFIX + name.upper().replace(".", "_"))
         if text is not None:

@@ -13,8 +13,8 @@ def values_of(config: Config) -> dict[str, str]:
 
 
 def test_values_are_written_as_in_the_file():
-    values = values_of(Config(drives=("/a", "/ü"), workers=2, auto_replace=True))
-    names = ("node.drives", "node.workers", "healing.auto_replace", "s3.region")
+    values = values_of(Config(drives=("/a", "/ü"), workers=2, allow_root=True))
+    names = ("node.drives", "node.workers", "node.allow_root", "s3.region")
     assert [values[name] for name in names] == ['["/a", "/ü"]', "2", "true", '""']
 
 
