@@ -101,11 +101,13 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
     and waits for the master key, continues by itself. No existing file is replaced. Use the newest backup, because one
     from before a rotation lacks the current secrets.
     """
+    from cluster.offline.level_check import check_recorded_store_level  # noqa: PLC0415 - slow to load
     from cluster.state import backup as backups  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
     with _exit_on_error():
         contents = read_backup(file, passphrase_file)
+        check_recorded_store_level(directory)
         written = backups.restore_backup(contents, directory)
         mismatch = backups.describe_other_authority(contents, directory)
     if mismatch and not written:
@@ -136,6 +138,7 @@ def new_authority(drive: str, state: Path | None) -> None:
     require_linux()
     from cli.serve.runtime import system_ms  # noqa: PLC0415 - slow to load
     from cluster.drive_lifecycle.start_plan import inspect_directories  # noqa: PLC0415 - slow to load
+    from cluster.offline.level_check import check_store_level  # noqa: PLC0415 - slow to load
     from cluster.state.backup import create_authority  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
@@ -147,6 +150,7 @@ def new_authority(drive: str, state: Path | None) -> None:
             exits.CONFIG,
         )
     with _exit_on_error():
+        check_store_level([inspected.path])
         path = create_authority(directory, inspected.format.cluster, system_ms())
     print(
         f"{path} is the new certificate authority of cluster {inspected.format.cluster.hex()[:8]}."

@@ -25,6 +25,8 @@ def node_move_state(*, new: Path, state: Path | None) -> None:
     """
     refuse_remote("it moves the files of a stopped node")
     require_linux()
+    from cluster.offline.level_check import check_recorded_store_level  # noqa: PLC0415 - slow to load
+
     if state is None:
         fail("name the node's state directory with --state DIR or STORECTL_STATE", exits.USAGE)
     old = find_state_within(state).resolve()
@@ -32,6 +34,7 @@ def node_move_state(*, new: Path, state: Path | None) -> None:
     with exit_on_error():
         try:
             StateDirectory(old).lock()
+            check_recorded_store_level(StateDirectory(old))
             move_state(old, new)
         except OSError as error:
             fail(

@@ -104,8 +104,10 @@ def _verify_stopped(state: Path, drives: Sequence[str]) -> list[ReadmittedDrive]
     import trio  # noqa: PLC0415 - other commands do not wait for the imports of a node
 
     from cluster.drive_lifecycle.readmission import readmit_stopped  # noqa: PLC0415
+    from cluster.offline.level_check import check_recorded_store_level  # noqa: PLC0415
 
     require_own_directory(state)
+    check_recorded_store_level(StateDirectory(state))
     os.umask(0o077)
     problems: list[Any] = []
     results = trio.run(readmit_stopped, StateDirectory(state), drives, problems.append)

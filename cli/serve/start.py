@@ -131,7 +131,7 @@ def start_node(
             raise ConfigError("to join with --token-file, name a node of the cluster with --seed")
         _do_without(config, state, damaged)
         _wait_for_disks(config, drives)
-        check_store_level(only_directories(drives), expand_directories(config.index_directories))
+        check_store_level(drives, expand_directories(config.index_directories))
         if launch.directories:
             _log_events(config, *link_state(state, os.environ))
             _log_events(config, *explain_named_state(launch.directories, state, os.environ))

@@ -39,6 +39,14 @@ class PostgresKind:
             identity = read_identity_row(session, schema)
         return None if identity is None else identity.document
 
+    def read_layout(self, url: DriveUrl) -> bytes | None:
+        """See DriveKind."""
+        with _connect(url) as (session, schema):
+            if read_identity_row(session, schema) is None:
+                return None
+            row = session.execute("SELECT value FROM ctl WHERE name = 'layout'").fetchone()
+        return None if row is None else bytes(row[0])
+
     def write_format(self, url: DriveUrl, drive: DriveId, document: bytes) -> None:
         """See DriveKind."""
         with _connect(url) as (session, schema):

@@ -11,6 +11,7 @@ from cli import exits
 from cli.serve.directories import DEFAULT_DRIVE, DEFAULT_STATE
 from cluster.layout.encoding import decode_layout, encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL, FeatureLevelError
+from cluster.state.directory import StateDirectory
 from tests.support.e2e.forking import ForkedProcess
 from tests.support.topology.layouts import make_layout
 from tests.support.upgrade.frozen_stores import (
@@ -24,6 +25,17 @@ WAYS = {
     "level-3": "`storectl cluster upgrade`",
 }
 
+# These work on the files of a stopped node. So do `cluster backup` and `restore`, which have a test of their own.
+COMMANDS = (
+    "node start",
+    "server",
+    "salvage",
+    "cluster fork",
+    "cluster new-authority",
+    "drive readmit",
+    "node move-state",
+)
+
 
 def describe_tree(root):
     """Returns the digest of every file below a directory, and None for each other entry."""
@@ -33,19 +45,42 @@ def describe_tree(root):
     }
 
 
+def unpack_in_place(root, store):
+    """Unpacks a frozen store, and lets its state directory name the drives where they are now."""
+    node = unpack_frozen_store(root, store)
+    state = StateDirectory(node.state)
+    record = state.read_record()
+    drives = {drive: root / path.name for drive, path in record.drives.items()}
+    state.write_record(replace(record, drives=drives))
+    return node
+
+
+def run_command(node, directory, *arguments):
+    """Returns the exit status of a command, and its output on one line."""
+    output = directory / "output"
+    output.write_text("")
+    environment = os.environ | node.settings | {"STORECTL_PASSPHRASE": "correct horse battery"}
+    status = ForkedProcess(arguments, environment, output, output).wait(120)
+    return status, " ".join(output.read_text().split())
+
+
 @pytest.mark.e2e
-@pytest.mark.parametrize("command", ["node start", "server", "salvage", "cluster fork"])
+@pytest.mark.parametrize("command", COMMANDS)
 @pytest.mark.parametrize("store", WAYS)
 def test_an_old_store_is_refused_and_stays_as_it_is(tmp_path, store, command):
     root = tmp_path / "store"
-    node = unpack_frozen_store(root, store)
+    node = unpack_in_place(root, store)
     drives = sorted(root.glob("drive?"))
     listed = [f"--drives={drive}" for drive in drives]
+    state = f"--state={node.state}"
     arguments = {
-        "node start": [*listed, f"--state={node.state}", "--listen=127.0.0.1:0"],
+        "node start": [*listed, state, "--listen=127.0.0.1:0"],
         "server": ["--address=127.0.0.1:0", *(f"{drive}-volume" for drive in drives)],
         "salvage": [*listed, f"--to={tmp_path / 'out'}"],
-        "cluster fork": [*listed, f"--state={node.state}"],
+        "cluster fork": [*listed, state],
+        "cluster new-authority": [str(drives[0]), f"--state={root / 'new-state'}"],
+        "drive readmit": ["--all", state],
+        "node move-state": [str(root / "new-state"), state],
     }[command]
     if command == "server":
         for drive in drives:
@@ -55,13 +90,31 @@ def test_an_old_store_is_refused_and_stays_as_it_is(tmp_path, store, command):
         node.state.rename(root / "drive1-volume" / DEFAULT_STATE)
     before = describe_tree(root)
 
-    output = tmp_path / "output"
-    process = ForkedProcess(
-        [*command.split(), *arguments], os.environ | node.settings, output, output
-    )
+    status, output = run_command(node, tmp_path, *command.split(), *arguments)
 
-    assert process.wait(120) == exits.CONFIG, output.read_text()
-    assert WAYS[store] in " ".join(output.read_text().split())
+    assert status == exits.CONFIG, output
+    assert WAYS[store] in output
+    assert describe_tree(root) == before
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("store", WAYS)
+def test_the_secrets_of_an_old_store_are_backed_up_but_not_restored(tmp_path, store):
+    root = tmp_path / "store"
+    node = unpack_in_place(root, store)
+    arguments = (str(tmp_path / "backup"), f"--state={node.state}")
+    drives_before = [describe_tree(drive) for drive in sorted(root.glob("drive?"))]
+
+    status, output = run_command(node, tmp_path, "cluster", "backup", *arguments)
+    assert status == exits.OK, output
+    assert [describe_tree(drive) for drive in sorted(root.glob("drive?"))] == drives_before
+
+    state = StateDirectory(node.state)
+    state.remove(state.key_path.name)
+    before = describe_tree(root)
+    status, output = run_command(node, tmp_path, "cluster", "restore", *arguments)
+    assert status == exits.CONFIG, output
+    assert WAYS[store] in output
     assert describe_tree(root) == before
 
 

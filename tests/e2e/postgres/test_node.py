@@ -8,7 +8,9 @@ import signal
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from cluster.layout.encoding import decode_layout, encode_layout
 from tests.support.e2e.client import ask, connect_to
 from tests.support.e2e.cluster import ClusterOfProcesses, is_ready
 from tests.support.e2e.node import NodeProcess
@@ -177,3 +179,27 @@ def test_the_guide(server, make_node, tmp_path, monkeypatch):
     node.wait_ready()
     assert has_objects(node)
     assert not any(entries.values())
+
+
+@pytest.mark.parametrize(
+    ("formed_level", "way"), [(3, "`storectl cluster upgrade`"), (0, "`storectl migrate`")]
+)
+def test_an_old_store_is_refused_before_its_schema_is_written(server, make_node, formed_level, way):
+    schema = new_schema()
+    node = make_node("node", server.url(schema))
+    node.start()
+    node.stop()
+    ((encoded,),) = server.sql(f"SELECT value FROM {schema}.ctl WHERE name = 'layout'")
+    old = replace(decode_layout(encoded), feature_level=3, formed_level=formed_level)
+    server.sql(f"UPDATE {schema}.ctl SET value = %s WHERE name = 'layout'", encode_layout(old))
+
+    def read_tables():
+        """Includes the transaction that has written each row, which shows a write of the same value."""
+        tables = server.sql("SELECT tablename FROM pg_tables WHERE schemaname = %s", schema)
+        return {name: server.sql(f"SELECT xmin, * FROM {schema}.{name}") for (name,) in tables}
+
+    before = read_tables()
+    node.start(wait=False)
+    assert node.wait_stopped() == CONFIG_STATUS
+    assert way in " ".join(node.log.read_text().split())
+    assert read_tables() == before

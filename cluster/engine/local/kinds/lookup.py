@@ -29,6 +29,13 @@ class DriveKind(Protocol):
         """Returns the document that identifies the drive, or None if the location is unused. Blocking."""
         ...
 
+    def read_layout(self, url: DriveUrl) -> bytes | None:
+        """Returns the control value "layout" of the drive's index, or None if there is none. Blocking.
+
+        It must neither write nor claim the drive, because the caller may refuse the store for its feature level.
+        """
+        ...
+
     def write_format(self, url: DriveUrl, drive: DriveId, document: bytes) -> None:
         """Makes an unused location a drive, or replaces the document of that drive, durably. Blocking."""
         ...
