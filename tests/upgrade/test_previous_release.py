@@ -1,6 +1,8 @@
 """Nodes of the previous release and of this version serve one cluster, and each reads what the other wrote."""
 
+import contextlib
 import os
+import re
 import subprocess
 
 import pytest
@@ -8,10 +10,12 @@ import pytest
 from cli import exits
 from cluster.layout.levels import SUPPORTED_LEVEL
 from tests.support.checkout import ROOT
-from tests.support.e2e.cluster import Place, running_cluster
+from tests.support.e2e.cluster import Place, free_port, is_ready, running_cluster
 from tests.support.e2e.commands import json_output
+from tests.support.e2e.identical_nodes import SECRET, share
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.tier.processes import ask, run
+from tests.support.upgrade.frozen_stores import unpack_frozen_store
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -115,3 +119,62 @@ def test_a_revocation_warns_of_a_member_that_keeps_its_cluster_secret(tmp_path, 
         older.source = None
         older.start()
         block_until(lambda: not is_warned())
+
+
+@contextlib.contextmanager
+def running_old_store(root, store, release):
+    """Yields a node of the previous release that serves a frozen store and admits nodes, and its --seed option."""
+    address = f"127.0.0.1:{free_port()}"
+    seed = f"--seed={address}"
+    member = unpack_frozen_store(root, store)
+    member.source = release
+    member.arguments = (f"--peer-listen={address}", seed)
+    member.settings = member.settings | share(SECRET)
+    try:
+        member.start()
+        block_until(lambda: is_ready(member), describe=member.log.read_text)
+        yield member, seed
+    finally:
+        member.kill()
+
+
+def join_refused(node):
+    """Starts a new node that must exit without writing to its drive, and returns its log on one line."""
+    node.start(wait=False)
+    assert node.wait_stopped() == exits.CONFIG, node.log.read_text()
+    assert not any(node.drive(1).iterdir())
+    return " ".join(node.log.read_text().split())
+
+
+@pytest.mark.parametrize(
+    ("store", "way"), [("level-2", "`storectl migrate`"), ("level-3", "`storectl cluster upgrade`")]
+)
+def test_a_new_node_does_not_join_an_old_store(tmp_path, release, store, way):
+    with running_old_store(tmp_path / "old", store, release) as (member, seed):
+        keys = member.access_key, member.secret_key
+
+        with_secret = Place(settings=share(SECRET)).node(
+            tmp_path / "secret", 1, keys, free_port(), seed
+        )
+        assert way in join_refused(with_secret)
+        assert len(json_output(member, "node", "list")) == 1
+
+        token = tmp_path / "token.txt"
+        token.write_text(member.storectl("node", "token").stdout)
+        with_token = Place().node(
+            tmp_path / "token", 1, keys, free_port(), seed, f"--token-file={token}"
+        )
+        log = join_refused(with_token)
+        assert way in log
+        (listed,) = re.findall(r"`storectl node remove (\d+)`", log)
+        run(member, "node", "remove", listed, "--yes")
+        assert len(json_output(member, "node", "list")) == 1
+
+        if store == "level-3":
+            run(member, "cluster", "upgrade", "--yes")
+            token.write_text(member.storectl("node", "token").stdout)
+            try:
+                with_token.start()
+            finally:
+                with_token.kill()
+            assert len(json_output(member, "node", "list")) == 2

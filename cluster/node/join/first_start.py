@@ -18,7 +18,7 @@ from cluster.base.version import __version__
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.layout.document import Layout
 from cluster.layout.encoding import decode_layout, encode_layout
-from cluster.layout.levels import SUPPORTED_LEVEL, check_upgraded
+from cluster.layout.levels import SUPPORTED_LEVEL, FeatureLevelError, check_upgraded
 from cluster.layout.members import NodeEntry
 from cluster.node.join.address import listen_for_proof, peer_address
 from cluster.node.join.admission import (
@@ -340,10 +340,25 @@ def _drive_ids(key: bytes, paths: Sequence[DriveLocation]) -> tuple[DriveId, ...
 def _store_membership(
     state: StateDirectory, accepted: JoinAccepted, drives: tuple[DriveId, ...]
 ) -> Admission:
-    check_upgraded(decode_layout(accepted.layout).feature_level)
+    """Writes the identity and the secrets that a seed has sent to the state directory. Raises FeatureLevelError."""
+    _check_level_of_cluster(accepted)
     write_identity(
         state.path, Authority(accepted.authority, accepted.authority_key), accepted.certificate
     )
     if accepted.master_key and not (state.has_key and state.read_key() == accepted.master_key):
         state.write_key(accepted.master_key)
     return keep_admission(state, Admission(NodeId(accepted.node), drives, accepted.layout))
+
+
+def _check_level_of_cluster(accepted: JoinAccepted) -> None:
+    """Raises FeatureLevelError if the cluster that has admitted this node is too old for this version.
+
+    A node with only a token cannot find that out earlier, because a seed reveals its layout only when it admits a node.
+    """
+    try:
+        check_upgraded(decode_layout(accepted.layout).feature_level)
+    except FeatureLevelError as error:
+        raise FeatureLevelError(
+            f"{error}, but the cluster already lists this node. First remove it, by running "
+            f"`storectl node remove {accepted.node}` on a member"
+        ) from error
