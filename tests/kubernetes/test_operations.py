@@ -4,7 +4,8 @@ import base64
 import re
 import secrets
 
-from tests.kubernetes.release import AS_CLUSTER_ADMIN, CHART
+from storectl import __version__
+from tests.kubernetes.release import AS_CLUSTER_ADMIN, CHART, WITH_ZONES
 from tests.support.checkout import ROOT
 from tests.support.kubernetes.images import CACHE, REPOSITORY
 from tests.support.kubernetes.programs import run
@@ -94,6 +95,24 @@ def test_pods_return_without_single_volumes_and_with_another_root_password(relea
     run("kubectl rollout restart statefulset storectl")
     release.wait_ready()
     release.connect().verify(bucket)
+
+
+def test_the_guide_upgrades_the_chart_of_1_3(release, tmp_path):
+    """Afterwards a pod replaces its lost volumes, which the values of 1.3 do not ask for."""
+    bucket = release.start(f"{AS_CLUSTER_ADMIN} --set-string image.tag=1.3", CACHE / "1.3" / CHART)
+    release.wait_evictable(0, 1, 2)
+    with bucket.in_use():
+        follow_guide("Upgrade", tmp_path)
+        release.wait_ready()
+        release.wait_evictable(0, 1, 2)
+        assert {node["version"] for node in release.list_nodes()} == {__version__}
+
+        # The upgrade has deleted the ClusterRole, without which a new node gets no zone.
+        release.upgrade(WITH_ZONES)
+        release.wait_ready()
+        release.wait_evictable(0, 1, 2)
+        release.delete_pod(0, "state", "drive1", "drive2")
+        release.wait_evictable(0, 1, 2)
 
 
 def test_the_administrator_of_the_namespace_upgrades_the_chart_of_1_3(release):
