@@ -1,6 +1,7 @@
 """Makes a checkout of an imaginary next version, by the rules of docs/formats/changes.md.
 
-That version has one more feature level, at which each new object records the version of storectl that wrote it.
+That version has one more feature level, at which each new object records the version of storectl that wrote it, and at
+which HeadBucket sends another header.
 """
 
 import shutil
@@ -36,6 +37,12 @@ _EDITS = (
             f'parts=parts, written_by="{NEXT_VERSION}" if '
             f'context.layout().feature_level >= {NEXT_LEVEL} else "", upload_id'
         ),
+    ),
+    # The S3 layer does not see the layout, and asks its context for the level.
+    (
+        "s3/ops/buckets.py",
+        '(b"x-amz-access-point-alias", b"false"),',
+        f'(b"x-amz-access-point-alias", b"false"), (b"x-upgraded", b"%d" % context.has_level({NEXT_LEVEL})),',
     ),
     # `object inspect` shows the field.
     (

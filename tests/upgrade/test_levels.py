@@ -106,6 +106,7 @@ def test_a_downgrade_works_until_the_level_rises(tmp_path, monkeypatch):
         node.stop()
         start(newer, NEXT_VERSION)
         ask(node, "PUT", "/data/key", b"before")
+        assert ask(node, "HEAD", "/data")[0]["x-upgraded"] == "0"
         assert "finishes the upgrade" in run(node, "cluster", "status")
         node.stop()
 
@@ -121,6 +122,7 @@ def test_a_downgrade_works_until_the_level_rises(tmp_path, monkeypatch):
         with metrics.expecting(becomes("cluster_feature_level", NEXT_LEVEL)):
             assert f"at feature level {NEXT_LEVEL}" in run(node, "cluster", "upgrade", "--yes")
         ask(node, "PUT", "/data/key", b"after")
+        assert ask(node, "HEAD", "/data")[0]["x-upgraded"] == "1"
 
         token = tmp_path / "token"
         token.write_text(node.storectl("node", "token").stdout)
