@@ -44,11 +44,11 @@ class OfflineDrives:
     cluster: ClusterId
     drives: Sequence[OfflineDrive]
     problems: Sequence[str]  # one message for each directory that is not fully usable
-    ancestors: Sequence[ClusterId] = ()  # see Layout
+    ancestors: Sequence[ClusterId] = ()  # the clusters from which it was forked, oldest first
 
     @property
     def origin(self) -> ClusterId:
-        """The id that the shard files name."""
+        """The id of the cluster before any fork, which is the one that the shard files name."""
         return (*self.ancestors, self.cluster)[0]
 
     def find_layout(self) -> Layout | None:
@@ -83,7 +83,9 @@ def open_offline_drives(
     if not formats:
         raise ConfigError(f"no drive was found. {'; '.join(problems)}")
     _require_one_cluster(inspected)
-    marked = {member.drive for form in formats for member in form.members if member.faulty}
+    marked = {
+        member.drive for drive_format in formats for member in drive_format.members if member.faulty
+    }
     with ExitStack() as stack:
         opener = _DriveOpener(index_directories, marked, stack, problems)
         for path, directory in zip(paths, inspected, strict=True):
@@ -100,6 +102,7 @@ def open_offline_drives(
 
 
 def _require_one_cluster(inspected: Sequence[FoundDirectory]) -> None:
+    """Raises ConfigError if the directories hold drives of several clusters."""
     clusters = {
         directory.format.cluster: directory.path for directory in inspected if directory.format
     }
@@ -121,7 +124,11 @@ class _DriveOpener:
     drives: list[OfflineDrive] = attrs.field(factory=list, init=False)
 
     def open(self, path: Path, drive_id: DriveId | None) -> None:
-        """Adds the drive in a directory. Its journal and its former indexes count as further, outdated drives."""
+        """Adds the drive in a directory. `drive_id` is None if its format.json is unreadable.
+
+        Its journal, and the indexes that the node has set aside there, may have rows that its index has lost. They are
+        added as further drives, and are marked because they may be outdated.
+        """
         _lock(path, self._stack)
         index = None
         try:
@@ -136,11 +143,11 @@ class _DriveOpener:
             self.drives.extend(replay_journal(drive, self._stack))
         except UnreadableIndexError as error:
             self._problems.append(str(error))
-        for former, place in find_former_indexes(path).items():
+        for former_id, place in find_former_indexes(path).items():
             with suppress(UnreadableIndexError, IndexUnavailableError, OSError):
                 index = _open_index(place, self._index_directories, self._stack)
                 self.drives.append(
-                    OfflineDrive(path=place, drive=former, index=index, is_marked=True)
+                    OfflineDrive(path=place, drive=former_id, index=index, is_marked=True)
                 )
 
 
@@ -165,6 +172,7 @@ def replay_journal(drive: OfflineDrive, stack: ExitStack) -> list[OfflineDrive]:
 
 
 def _open_index(root: Path, directories: Sequence[Path], stack: ExitStack) -> ReadOnlyIndex:
+    """Opens the index of the drive at `root` for as long as `stack` lasts. An external index is locked, too."""
     place = find_index(root, directories)
     if place != root:
         _lock(place, stack)

@@ -93,26 +93,34 @@ class CopiedNode:
     @property
     def newest(self) -> Format:
         """The format with the most ancestors, and among those with the latest list of drives."""
-        return max(self.formats.values(), key=lambda form: (len(form.ancestors), form.revision))
+        return max(
+            self.formats.values(),
+            key=lambda drive_format: (len(drive_format.ancestors), drive_format.revision),
+        )
 
     @property
     def left_out(self) -> list[NodeDrive]:
         """The drives of the node that were not named."""
-        named = {form.drive for form in self.formats.values()}
+        named = {drive_format.drive for drive_format in self.formats.values()}
         return [member for member in self.newest.members if member.drive not in named]
 
     def find_unmoved(self, identity: ForkIdentity) -> list[Path]:
         """Returns the drives that have yet to be forked, and are at a path at which the original node has had them."""
-        forms = {
-            path: form for path, form in self.formats.items() if form.cluster != identity.cluster
+        unforked = {
+            path: drive_format
+            for path, drive_format in self.formats.items()
+            if drive_format.cluster != identity.cluster
         }
         # All paths count for every drive, because drives may swap their mount points.
-        known = {member.path for form in forms.values() for member in form.members}
-        known |= {last.path for path in forms if (last := read_whereabouts(path))}
+        original_paths: set[str] = set()
+        for path, drive_format in unforked.items():
+            original_paths.update(member.path for member in drive_format.members)
+            if whereabouts := read_whereabouts(path):
+                original_paths.add(whereabouts.path)
         if self.record and self.record.cluster != identity.cluster:
-            known |= set(map(str, self.record.drives.values()))
-        resolved = {os.path.realpath(path) for path in known if path}
-        return [path for path in forms if os.path.realpath(path) in resolved]
+            original_paths.update(map(str, self.record.drives.values()))
+        resolved = {os.path.realpath(path) for path in original_paths if path}
+        return [path for path in unforked if os.path.realpath(path) in resolved]
 
     def may_have_original_state(self, identity: ForkIdentity) -> bool:
         """Returns whether the state directory may be the very one with which a node of the parent has last run."""
@@ -132,24 +140,27 @@ class CopiedNode:
 
     def find_own_identity(self) -> ForkIdentity | None:
         """Returns the identity of the fork to which the state directory and some of the drives belong, if any."""
-        form = self.newest
+        drive_format = self.newest
         authority = self.state.read_authority()
-        if not (form.ancestors and authority and self.record):
+        if not (drive_format.ancestors and authority and self.record):
             return None
-        if self.record.cluster != form.cluster:
+        if self.record.cluster != drive_format.cluster:
             return None
         return ForkIdentity(
-            cluster=form.cluster, ancestors=form.ancestors, authority=Authority(*authority)
+            cluster=drive_format.cluster,
+            ancestors=drive_format.ancestors,
+            authority=Authority(*authority),
         )
 
     def is_forked(self, identity: ForkIdentity) -> bool:
         """Returns whether nothing is left to do for this identity."""
-        clusters = {form.cluster for form in self.formats.values()}
+        clusters = {drive_format.cluster for drive_format in self.formats.values()}
         if clusters != {identity.cluster} or self.find_own_identity() != identity:
             return False
         return self._has_usable_key() and self.find_interrupted() is None
 
     def _has_usable_key(self) -> bool:
+        """Returns whether the state directory has a master key that may fit the drives, or names a key server."""
         state = self.state
         if state.has_key_server:
             return True
@@ -171,10 +182,10 @@ class CopiedNode:
         related = {identity.parent, identity.cluster}
         state = self.state
         fork = f"the fork is one of cluster {identity.parent.hex()[:8]}"
-        for path, form in self.formats.items():
-            if form.cluster not in related:
+        for path, drive_format in self.formats.items():
+            if drive_format.cluster not in related:
                 raise ConfigError(
-                    f"{path} belongs to cluster {form.cluster.hex()[:8]}, but {fork}: name only its copies"
+                    f"{path} belongs to cluster {drive_format.cluster.hex()[:8]}, but {fork}: name only its copies"
                 )
         if not self._has_state_of(related):
             raise ConfigError(
@@ -221,6 +232,7 @@ class CopiedNode:
         )
 
     def _has_state_of(self, clusters: set[ClusterId]) -> bool:
+        """Returns False if the state directory is evidently that of another node, or of none of these clusters."""
         if self.record is not None:
             return self.record.cluster in clusters and self.record.node == self.newest.node
         stored = self.state.read_authority()
@@ -248,15 +260,19 @@ class CopiedNode:
                 state.write_next_key(backup.next_key)
             if not state.has_key:
                 state.write_key(backup.master_key)
-        paths = {form.drive: path for path, form in self.formats.items()}
+        paths = {drive_format.drive: path for path, drive_format in self.formats.items()}
         self._fork_state(identity, paths)
-        for path, form in self.formats.items():
+        # The drives come last. Each lists its siblings, which get their present paths.
+        for path, drive_format in self.formats.items():
             members = tuple(
                 replace(member, path=str(paths.get(member.drive, member.path)))
-                for member in form.members
+                for member in drive_format.members
             )
             forked = replace(
-                form, cluster=identity.cluster, ancestors=identity.ancestors, members=members
+                drive_format,
+                cluster=identity.cluster,
+                ancestors=identity.ancestors,
+                members=members,
             )
             if self.indexes[path] != path:
                 attach_index(path, self.indexes[path], files)
@@ -266,6 +282,7 @@ class CopiedNode:
         sync_directory(state.path)
 
     def _fork_state(self, identity: ForkIdentity, paths: Mapping[DriveId, Path]) -> None:
+        """Gives the state directory the fork's authority and record. `paths` says where each drive is now."""
         state = self.state
         old = self.record
         authority = identity.authority
@@ -275,9 +292,9 @@ class CopiedNode:
         for name in _FILES_OF_THE_PARENT:
             state.remove(name)
         # A start opens the added drives without being told, so no path of the original may remain among them.
-        added = (
-            path for drive, path in paths.items() if old and old.drives.get(drive) in old.added
-        )
+        added = []
+        if old is not None:
+            added = [path for drive, path in paths.items() if old.drives.get(drive) in old.added]
         record = NodeRecord(
             cluster=identity.cluster,
             node=self.newest.node,
@@ -307,12 +324,7 @@ def open_copied_node(
     with ExitStack() as stack:
         indexes = {path: _find_own_index(path, index_directories) for path in paths}
         for path in dict.fromkeys((*paths, *indexes.values())):
-            for file in path / INDEX_FILE, path / JOURNAL_FILE:
-                if file.exists() and file.lstat().st_nlink > 1:
-                    raise ConfigError(
-                        f"{file} has a hard link in another directory, so the fork would change that one too: copy "
-                        "the drive without hard links"
-                    )
+            _refuse_hard_links(path)
             try:
                 stack.callback(DriveLock(path).release)
             except ConfigError:
@@ -332,15 +344,26 @@ def open_copied_node(
         )
 
 
+def _refuse_hard_links(directory: Path) -> None:
+    """Raises ConfigError if a file that nodes change in place is shared with another directory, as after `cp -l`."""
+    for file in directory / INDEX_FILE, directory / JOURNAL_FILE:
+        if file.exists() and file.lstat().st_nlink > 1:
+            raise ConfigError(
+                f"{file} has a hard link in another directory, so the fork would change that one too: copy the drive "
+                "without hard links"
+            )
+
+
 def _read_formats(paths: Sequence[Path]) -> dict[Path, Format]:
+    """Returns the format.json of each directory. Raises ConfigError unless they are distinct drives of one node."""
     formats: dict[Path, Format] = {}
     for path, directory in zip(paths, inspect_directories(paths), strict=True):
         if directory.format is None:
             raise ConfigError(f"{path} is not a drive: it {directory.detail or 'is empty'}")
-        for other, form in formats.items():
-            if form.drive == directory.format.drive:
+        for other, drive_format in formats.items():
+            if drive_format.drive == directory.format.drive:
                 raise ConfigError(f"{other} and {path} hold the same drive: name only the copy")
-            if form.node != directory.format.node:
+            if drive_format.node != directory.format.node:
                 raise ConfigError(
                     f"{other} and {path} belong to different nodes: run the command once for each node"
                 )
@@ -349,6 +372,7 @@ def _read_formats(paths: Sequence[Path]) -> dict[Path, Format]:
 
 
 def _find_own_index(root: Path, directories: Sequence[Path]) -> Path:
+    """Returns the directory of a drive's index. Raises ConfigError if that is missing, or is the original's."""
     try:
         place = find_index(root, directories)
         if place != root:
@@ -361,16 +385,21 @@ def _find_own_index(root: Path, directories: Sequence[Path]) -> Path:
 def _read_indexes(
     formats: Mapping[Path, Format], indexes: Mapping[Path, Path]
 ) -> tuple[Layout, KeyEvidence]:
+    """Returns the newest layout in the indexes and journals of the drives, and what they tell about the master key.
+
+    Raises ConfigError if none has a layout, or if the store is too old for this version.
+    """
     with ExitStack() as stack:
         drives = []
         problem = ""
-        for path, form in formats.items():
+        for path, drive_format in formats.items():
             index = None
             with suppress(UnreadableIndexError):  # the node rebuilds it
                 index = stack.enter_context(closing(ReadOnlyIndex(indexes[path])))
-            drives.append(OfflineDrive(path=path, drive=form.drive, index=index))
+            drive = OfflineDrive(path=path, drive=drive_format.drive, index=index)
+            drives.append(drive)
             try:
-                drives += replay_journal(drives[-1], stack)
+                drives += replay_journal(drive, stack)
             except UnreadableIndexError as error:
                 problem = f" ({error})"
         copies = [read_copy(drive.index.value("layout") or b"") for drive in drives if drive.index]

@@ -25,6 +25,11 @@ from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import AFTER_SYSTEM
 
 _TABLES = "head", "body", "shard", "fence", "usage", "ctl"
+# The positions of columns, as in INDEX_SCHEMA.
+_HEAD_NUMBERS = 6  # 0 unless the row counts towards the usage of its bucket
+_HEAD_BYTES = 7
+_SHARD_BODY = 5  # the body row of a shard that is stored in the index
+_USAGE_BYTES = 5
 
 
 class UnreadableIndexError(Exception):
@@ -47,6 +52,7 @@ class ReadOnlyIndex:
             raise UnreadableIndexError(f"it has the unknown version {pages.version}")
         roots = pages.find_roots()
         self._trees = {name: RawTree(pages, name, roots[name]) for name in _TABLES}
+        # A repair cuts damaged pages out of the trees, and records the lost ranges of keys.
         self._has_cuts = False
         self._losses = NO_LOSSES
         with suppress(msgspec.DecodeError):  # the checksum of its page has failed
@@ -62,15 +68,17 @@ class ReadOnlyIndex:
 
     def find_damage(self) -> bool:
         """Reads all tables, and returns whether any row may be missing."""
+        # The objects get a scan of their own, because only that one is compared with the usage totals.
         for head in chain(self.heads(FIRST_ROW, AFTER_SYSTEM), self.heads(AFTER_SYSTEM, None)):
-            if self.is_damaged or None in map(self.body, unpack_bodies(head.bodies).values()):
+            if self.is_damaged:
                 return True
-        small = (_read_integer(row, 5) for row in self._trees["shard"].scan(PageBounds()))
-        return (
-            None in map(self.body, filter(None, small))
-            or self.is_damaged
-            or not self.value("layout")
-        )
+            if any(self.body(rowid) is None for rowid in unpack_bodies(head.bodies).values()):
+                return True
+        for shard in self._trees["shard"].scan(PageBounds()):
+            rowid = _read_integer(shard, _SHARD_BODY)
+            if rowid and self.body(rowid) is None:
+                return True
+        return self.is_damaged or not self.value("layout")
 
     def value(self, name: str) -> bytes | None:
         """Returns a control value (docs/formats/drive-index.md), or None if it is absent or unreadable."""
@@ -81,6 +89,7 @@ class ReadOnlyIndex:
 
     def is_deleted(self, bucket: bytes) -> bool:
         """Returns whether the drive has certainly recorded that the bucket with this id is deleted."""
+        # The columns are the bucket, the epoch of the fence, and whether the bucket is deleted.
         is_dead = any(row[2:] == [1] for row in self._find("fence", (bucket,)))
         return is_dead and not self._trees["fence"].is_damaged
 
@@ -101,34 +110,41 @@ class ReadOnlyIndex:
         return None
 
     def heads(self, start: RowKey, stop: RowKey | None) -> Iterator[HeadRow]:
-        """Yields the intact rows in [start, stop), in strictly increasing order."""
+        """Yields the intact rows in [start, stop), in strictly increasing order.
+
+        Orphaned pages may hold older versions of a row, so the one with the highest ballot is chosen.
+        """
         for row, versions in groupby(self._scan(start, stop), attrgetter("row")):
-            if row != stop:
+            if row != stop:  # the scan includes its upper bound
                 yield max(versions, key=attrgetter("ballot"))
 
     def _scan(self, start: RowKey, stop: RowKey | None) -> Iterator[HeadRow]:
+        """Yields each version of the rows in [start, stop] that passes its checksum, and notes if rows are missing."""
+        wanted = PageBounds((start,), (stop,) if stop else None)
         lost = [PageBounds((gap.start,), (gap.stop,)) for gap in self._losses.ranges]
-        size = 0
-        for columns in self._trees["head"].scan(
-            PageBounds((start,), (stop,) if stop else None), lost
-        ):
+        scanned_bytes = 0
+        for columns in self._trees["head"].scan(wanted, lost):
             head = _check_head(columns)
             if head is None:
                 self._lacks_rows = True
                 continue
-            if _read_integer(columns, 6):
-                size += _read_integer(columns, 7)
+            if _read_integer(columns, _HEAD_NUMBERS):
+                scanned_bytes += _read_integer(columns, _HEAD_BYTES)
             yield head
-        # A page whose last write was lost may be valid in every other respect.
-        if (start, stop) == (AFTER_SYSTEM, None) and self._losses.miscounted is None:
+        # A page whose last write was lost may be valid in every other respect. Only the totals then reveal the loss.
+        has_scanned_all_objects = start == AFTER_SYSTEM and stop is None
+        if has_scanned_all_objects and self._losses.miscounted is None:
             totals = self._trees["usage"].scan(PageBounds((start,)))
-            self._lacks_rows |= size != sum(_read_integer(row, 5) for row in totals)
+            if scanned_bytes != sum(_read_integer(total, _USAGE_BYTES) for total in totals):
+                self._lacks_rows = True
 
     def _find(self, table: str, key: Key) -> Iterator[list[Column]]:
+        """Yields the unverified columns of the rows with this primary key. Damage may have left several."""
         wanted = PageBounds(key, key)
         yield from self._trees[table].scan(wanted)
+        # A repair records no lost ranges for these tables, so any of their rows may be on a page that it has cut out.
         if self._has_cuts and table in {"body", "shard"}:
-            yield from self._trees[table].scan(wanted, [wanted])
+            yield from self._trees[table].scan(wanted, lost=[wanted])
 
 
 def _read_integer(columns: Sequence[Column], index: int) -> int:

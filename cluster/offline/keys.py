@@ -16,7 +16,6 @@ from cluster.layout.partitions import KeySpace
 from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.offline.registers import OfflineRegisters
 from cluster.offline.store import OfflineStore
-from cluster.register.keys import system_row
 from cluster.state.directory import derive_members_secret
 from cluster.state.key_shares import combine_shares
 from cluster.state.secrets import identify_key, is_sealed_with, unseal_key
@@ -30,7 +29,10 @@ class KeyEvidence:
     _root: bytes | None  # the encrypted root key pair, if it is certainly the current one
 
     def describe_mismatch(self, keys: Sequence[bytes]) -> str:
-        """Returns why none of these master keys opens the store, as a predicate of their source, or "" if one may."""
+        """Returns why none of these master keys opens the store, or "" if one of them may.
+
+        The text completes a sentence that begins with the source of the keys, such as "the backup".
+        """
         if self._record.has_retired(keys):
             return "is older than the last rotation of the master key"
         if self._root is None or self._record.active_key in map(identify_key, keys):
@@ -42,10 +44,8 @@ class KeyEvidence:
 def read_key_evidence(layout: Layout | None, drives: Sequence[OfflineDrive]) -> KeyEvidence:
     """Reads the registers that name the master key."""
     system = OfflineRegisters(layout, KeySpace.SYSTEM, drives)
-    registers = (system.find(system_row(name)) for name in (ROTATION_DOCUMENT, ROOT))
-    stored, root = (
-        None if register is None else register.read_document() for register in registers
-    )
+    stored = system.read_document(ROTATION_DOCUMENT)
+    root = system.read_document(ROOT)
     record = ROTATION_DECODER.decode(stored) if stored else RotationRecord()
     return KeyEvidence(record, root if system.has_read_quorum else None)
 
@@ -63,10 +63,10 @@ def find_data_secrets(
     a rotation, the new key also yields the old one.
     """
     keys = [*master_keys, *trio.run(combine_shares, [drive.path for drive in drives.drives])]
-    if replaced := store.read_document(ESCROW_DOCUMENT):
+    if escrowed := store.read_document(ESCROW_DOCUMENT):
         for key in authority_keys:
             with suppress(SealedError):
-                keys.append(unseal_key(replaced, derive_members_secret(key)))
+                keys.append(unseal_key(escrowed, derive_members_secret(key)))
     stored = store.read_document(ROTATION_DOCUMENT)
     rotation = ROTATION_DECODER.decode(stored).rotation if stored else None
     if rotation is not None:

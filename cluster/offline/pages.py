@@ -28,24 +28,29 @@ class RawPages:
     Attributes:
         count: The number of the last page.
         version: That of the schema, or None if page 1 is destroyed.
+        has_lost_commits: Whether damage to the write-ahead log has cost commits.
     """
 
     def __init__(self, index: Path, files: FileOps) -> None:
+        # The file and the offset of each page whose newest version is in the write-ahead log.
         self._logged: dict[int, tuple[DirectFile, int]] = {}
         self.has_lost_commits = False
         with ExitStack() as stack:
             self._file = stack.enter_context(closing(DirectFile(index, files)))
-            if (path := find_log(index)) is not None:
-                log = StoredLog(path, files)
-                file = stack.enter_context(closing(DirectFile(path, files)))
+            log_path = find_log(index)
+            if log_path is not None:
+                log = StoredLog(log_path, files)
+                log_file = stack.enter_context(closing(DirectFile(log_path, files)))
                 self.has_lost_commits = bool(log.describe_loss())
                 for frame in log.frames[: log.end.committed]:
-                    self._logged[frame.page] = file, offset_of_frame(frame.number + 1) - PAGE_BYTES
+                    # A frame ends with its page.
+                    offset = offset_of_frame(frame.number + 1) - PAGE_BYTES
+                    self._logged[frame.page] = log_file, offset
             self.count = max([index.stat().st_size // PAGE_BYTES, *self._logged])
-            first = self.read(1)
-            self.version = (
-                int.from_bytes(first[_USER_VERSION]) if first.startswith(_MAGIC) else None
-            )
+            first_page = self.read(1)
+            self.version: int | None = None
+            if first_page.startswith(_MAGIC):
+                self.version = int.from_bytes(first_page[_USER_VERSION])
             self.close = stack.pop_all().close
 
     def read(self, page: int) -> bytes:
@@ -54,7 +59,9 @@ class RawPages:
             return bytes(PAGE_BYTES)
         file, offset = self._logged.get(page) or (self._file, offset_of(page))
         content = file.read_cached(offset, PAGE_BYTES)
-        if content is None:  # the page cache also fails the neighbours of a bad sector
+        if content is None:
+            # The page cache also fails the neighbours of a bad sector, so bypass it. Such a read must be aligned, and
+            # the pages in the log are not.
             before = offset % PAGE_BYTES
             length = 2 * PAGE_BYTES if before else PAGE_BYTES
             content = file.read(offset - before, length).data[before:]
@@ -81,13 +88,16 @@ class RawPages:
         """Returns a flag for each page number, which is set if the intact part of the free list has the page."""
         is_free = bytearray(self.count + 1)
         first = self._read_intact(1)
-        start = count_free_pages(first)[0] if first else 0
-        for number, trunk in follow_trunks(start, self._read_intact):
+        if not first:
+            return is_free
+        first_trunk, _ = count_free_pages(first)
+        for number, trunk in follow_trunks(first_trunk, self._read_intact):
             for page in number, *trunk.leaves:
                 if page <= self.count:
                     is_free[page] = True
         return is_free
 
     def _read_intact(self, page: int) -> bytes | None:
+        """Returns a page, or None if it is damaged."""
         content = self.read(page)
         return content if self.is_intact(page, content) else None

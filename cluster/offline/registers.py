@@ -8,6 +8,7 @@ import heapq
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import groupby
+from typing import NamedTuple
 
 import attrs
 import msgspec
@@ -23,6 +24,7 @@ from cluster.layout.votes import Voters, voters_of
 from cluster.offline.drives import OfflineDrive
 from cluster.offline.index import ReadOnlyIndex
 from cluster.register.holdings import Holdings, HoldingsRecord
+from cluster.register.keys import system_row
 from cluster.register.partitions import partition_of
 from cluster.register.records import BodyRef, KeyState, decode_state
 from cluster.topology.agreement import read_copy
@@ -38,7 +40,6 @@ class _Source:
     index: ReadOnlyIndex
     gc_floor: Ballot  # it may have purged tombstones below this ballot
     is_rolled_back: bool
-    holdings: Holdings
     partitions: frozenset[PartitionId]  # those for which its rows are used
 
     @property
@@ -47,7 +48,11 @@ class _Source:
         return not (self.is_rolled_back or self.index.is_damaged)
 
 
-_Copy = tuple[HeadRow, _Source]
+class _Copy(NamedTuple):
+    """The row of a register on one drive."""
+
+    head: HeadRow
+    source: _Source
 
 
 @attrs.frozen
@@ -56,12 +61,12 @@ class FoundRegister:
 
     row: RowKey
     state: KeyState
-    _copies: Sequence[_Copy]
+    _copies: Sequence[_Copy]  # newest first
 
     @property
     def ballot(self) -> Ballot:
         """The ballot of the state."""
-        return self._copies[0][0].ballot
+        return self._copies[0].head.ballot
 
     def read_body(self, body: BodyRef) -> bytes | None:
         """Returns a verified body row of the state from any drive, or None if no drive has an intact copy."""
@@ -105,17 +110,24 @@ class OfflineRegisters:
             if offline.drive is None or offline.index is None:
                 continue
             holdings = _read_holdings(offline.drive, offline.index, layout)
-            held = {
-                key for key, wanted in holders.items() if offline.drive in wanted
-            } - holdings.stale
-            if partitions := frozenset([SYSTEM] if key_space is KeySpace.SYSTEM else held):
-                is_rolled_back = offline.is_marked or bool(offline.index.value(ROLLBACK))
-                floor = _read_floor(offline.index)
-                self._sources.append(
-                    _Source(
-                        offline.drive, offline.index, floor, is_rolled_back, holdings, partitions
-                    )
+            if key_space is KeySpace.SYSTEM:
+                partitions = {SYSTEM}
+            else:
+                assigned = {
+                    partition
+                    for partition, holder_ids in holders.items()
+                    if offline.drive in holder_ids
+                }
+                partitions = assigned - holdings.stale
+            if partitions:
+                source = _Source(
+                    drive=offline.drive,
+                    index=offline.index,
+                    is_rolled_back=offline.is_marked or bool(offline.index.value(ROLLBACK)),
+                    gc_floor=_read_floor(offline.index),
+                    partitions=frozenset(partitions),
                 )
+                self._sources.append(source)
 
     @property
     def is_empty(self) -> bool:
@@ -138,18 +150,23 @@ class OfflineRegisters:
         """Returns one register, or None if no drive has it."""
         return next(self.scan(row, RowKey(row + b"\0")), None)
 
+    def read_document(self, name: bytes) -> bytes | None:
+        """Returns the content of a system register, or None if it is absent, deleted or unreadable."""
+        register = self.find(system_row(name))
+        return None if register is None else register.read_document()
+
     def scan(self, start: RowKey, stop: RowKey | None) -> Iterator[FoundRegister]:
         """Yields the registers in [start, stop) in order, holding only one row per drive in memory."""
 
         def read(source: _Source) -> Iterator[_Copy]:
             heads = source.index.heads(start, stop)
-            return ((head, source) for head in heads if self._is_used(head, source))
+            return (_Copy(head, source) for head in heads if self._is_used(head, source))
 
         merged = heapq.merge(*map(read, self._sources), key=_row_of)
         for row, group in groupby(merged, key=_row_of):
-            copies = sorted(group, key=lambda copy: copy[0].ballot, reverse=True)
+            copies = sorted(group, key=lambda copy: copy.head.ballot, reverse=True)
             if not self._was_purged(copies):
-                yield FoundRegister(row, decode_state(copies[0][0].state), copies)
+                yield FoundRegister(row, decode_state(copies[0].head.state), copies)
 
     def _locate(self, row: RowKey) -> PartitionId:
         return SYSTEM if self._key_space is KeySpace.SYSTEM else partition_of(self._mask, row)
@@ -161,18 +178,20 @@ class OfflineRegisters:
     def _was_purged(self, copies: Sequence[_Copy]) -> bool:
         """Returns whether the row is a leftover, on a rolled-back drive, of a key whose tombstone was purged.
 
-        Every read quorum has every acknowledged row unless its tombstone was purged, and a purge raises the floors of
-        the drives.
+        `copies` are those of one register, newest first. Every read quorum has every acknowledged row unless its
+        tombstone was purged, and a purge raises the floors of the drives. So the row is a leftover if a read quorum of
+        intact drives lacks it, and has floors that cover its ballot.
         """
-        ballot = copies[0][0].ballot
-        holders = {source.drive for _, source in copies}
+        newest = copies[0].head
+        holders = {copy.source.drive for copy in copies}
         others = [
             source for source in self._sources if source.drive not in holders and source.is_intact
         ]
-        purgers = [source for source in others if source.gc_floor >= ballot]
-        return self._is_read_quorum(self._locate(copies[0][0].row), purgers)
+        purgers = [source for source in others if source.gc_floor >= newest.ballot]
+        return self._is_read_quorum(self._locate(newest.row), purgers)
 
     def _is_read_quorum(self, partition: PartitionId, sources: Sequence[_Source]) -> bool:
+        """Returns whether these drives include a read quorum of a partition. Without a layout, none do."""
         voters = self._voters.get(partition)
         drives = {source.drive for source in sources if partition in source.partitions}
         if voters is None or not drives:
@@ -181,13 +200,15 @@ class OfflineRegisters:
 
 
 def _row_of(copy: _Copy) -> RowKey:
-    return copy[0].row
+    return copy.head.row
 
 
 def _row_holders(partition: Partition) -> set[DriveId]:
-    """Returns the drives of the positions, both drives of a handover, and the predecessor of one that copies rows.
+    """Returns the drives that may have current rows of a partition.
 
-    Drives abandoned in a forced recovery are left out, because the survivors continued without their writes.
+    These are the drives of its positions, both drives of a handover, and the predecessor of a drive that is still
+    copying the rows. Drives abandoned in a forced recovery are left out, because the survivors continued without their
+    writes.
     """
     positions = partition.positions
     present = {position.drive for position in positions if position.recovery != "lost"}
@@ -211,5 +232,6 @@ def _read_holdings(drive: DriveId, index: ReadOnlyIndex, layout: Layout | None) 
 
 
 def _read_floor(index: ReadOnlyIndex) -> Ballot:
+    """Returns the ballot below which a drive may have purged tombstones, or zero if that is unreadable."""
     packed = index.value("gc_floor") or b""
     return Ballot.unpack(packed) if len(packed) == BALLOT_BYTES else BALLOT_ZERO

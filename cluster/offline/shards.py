@@ -29,7 +29,10 @@ class _WithSetAside(FileOps):
     """Also finds the shard files that a node has set aside."""
 
     def open_read(self, path: Path) -> int:
-        return super().open_read(path if path.exists() else path.parents[2] / SET_ASIDE / path.name)
+        if path.exists():
+            return super().open_read(path)
+        drive_root = path.parents[2]
+        return super().open_read(drive_root / SET_ASIDE / path.name)
 
 
 class OfflineShards:
@@ -45,21 +48,25 @@ class OfflineShards:
         self._origin = drives.origin if layout is None else layout.origin
 
     def read_unlisted(self, header: ShardHeader, payload_bytes: int) -> Iterator[memoryview]:
-        """Like `read_part`, for a body of which only a file tells. The digest of its last stripe reveals its size."""
+        """Like `read_part`, for a body whose record is lost. The arguments are from one of its shard files.
+
+        The file does not give the size of the body, whose last stripe was padded by up to k - 1 bytes. So each size is
+        tried, until that stripe matches its digest.
+        """
         part = Part(
-            1,
-            header.k * payload_bytes,
-            "",
-            b"",
-            header.data_id,
-            BALLOT_ZERO,
-            header.codec,
-            0,
-            header.k,
-            header.m,
-            header.block,
-            0,
-            b"",
+            number=1,
+            size=header.k * payload_bytes,
+            etag="",
+            attributes=b"",
+            data_id=header.data_id,
+            intro=BALLOT_ZERO,
+            codec=header.codec,
+            reserved=0,
+            k=header.k,
+            m=header.m,
+            block=header.block,
+            staged=0,
+            digest_root=b"",
         )
         whole = _whole(part)
         digests = next(self._list_digests(header.owner, whole), b"")
@@ -67,8 +74,9 @@ class OfflineShards:
             whole = _whole(
                 replace(part, size=part.size - padding, digest_root=digest_root(digests))
             )
+            last_stripe = replace(whole, run=whole.run[-1:])
             with suppress(CorruptError):
-                self._decode(header.owner, replace(whole, run=whole.run[-1:]), digests)
+                self._decode(header.owner, last_stripe, digests)
                 break
         yield from self.read_part(header.owner, whole.part)
 
@@ -99,8 +107,15 @@ class OfflineShards:
     def _decode(
         self, owner: RowKey, piece: Piece, digests: bytes | None
     ) -> tuple[list[memoryview], bytes]:
-        """Returns the plaintext of a stripe and its digest. Parity is only read if the data blocks do not suffice."""
+        """Returns the plaintext of the one stripe in `piece`, and its digest. Raises CorruptError.
+
+        `digests` are those of all stripes of the part, if a footer has them. Blocks are read one at a time, so parity
+        is only read if the data blocks do not suffice. Each new block is tried with k - 1 of the earlier ones, because
+        a block may be wrong although it passes its checksum.
+        """
         part = piece.part
+        # Without its own digest, a stripe of a longer part is verified only when the caller has them all.
+        is_verifiable = digests is not None or piece.is_whole
         blocks = _Blocks()
         for position in piece.positions:
             block = self._read_block(owner, piece, position)
@@ -109,7 +124,7 @@ class OfflineShards:
             for others in islice(combinations(blocks, part.k - 1), MOST_COMBINATIONS):
                 chosen = {other: blocks[other] for other in others} | {position: block}
                 (plaintext,), digest = assemble(piece, chosen)
-                if (digests is None and not piece.is_whole) or piece.is_right(digest, digests):
+                if not is_verifiable or piece.is_right(digest, digests):
                     return plaintext, digest
             blocks[position] = block
         if len(blocks) >= part.k:
@@ -117,6 +132,7 @@ class OfflineShards:
         raise CorruptError(f"only {len(blocks)} of the {part.k} needed shards are readable")
 
     def _read_block(self, owner: RowKey, piece: Piece, position: int) -> list[memoryview] | None:
+        """Returns the block of a stripe at a position, from any drive's index or files, or None if none is intact."""
         header = piece.shard(owner, position)
         first = piece.run.start
         lengths = [piece.shape.block_bytes(first)]
@@ -151,5 +167,6 @@ class OfflineShards:
 
 
 def _whole(part: Part) -> Piece:
+    """Returns the piece that covers all stripes of a part."""
     shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=0)
     return Piece(part, shape, range(shape.stripes), 0, part.size)

@@ -3,7 +3,6 @@
 import functools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from itertools import repeat
 from pathlib import Path
 
 import attrs
@@ -29,7 +28,6 @@ from cluster.register.keys import (
     owner_row,
     spill_oldest,
     spills_from,
-    system_row,
 )
 from cluster.register.records import Part, PartOutline, SharedBody, Version, decode_parts
 from cluster.register.shared import is_shared
@@ -69,8 +67,11 @@ class OfflineObject:
                 yield (self._find_shared(part.shared) if part.shared else part).data_id
 
     def _local_parts(self) -> tuple[Part, ...]:
+        """Returns the parts that have shards. A long list of them is stored in a body row. Raises CorruptError."""
         body = self.version.body
-        return decode_parts(self._body()) if body is not None and body.count else self.version.parts
+        if body is not None and body.count:
+            return decode_parts(self._body())
+        return self.version.parts
 
     def read(self) -> Iterator[bytes | memoryview]:
         """Yields the bytes as they are stored. Raises CorruptError, possibly after the last byte.
@@ -90,7 +91,9 @@ class OfflineObject:
         yield from _read_with_fallback(sources)
 
     def _read_local(self) -> Iterator[bytes | memoryview]:
-        if self.version.body is not None and not self.version.body.count:
+        """Yields the bytes that the drives have: those of an inline object, or else those of each part."""
+        is_inline = self.version.body is not None and not self.version.body.count
+        if is_inline:
             yield self._body()
         for part in self._local_parts():
             if part.shared is None:
@@ -100,6 +103,7 @@ class OfflineObject:
                 yield from self._shards.read_part(part.shared.row, stored)
 
     def _body(self) -> bytes:
+        """Returns the version's body row, which holds an inline object or a list of parts. Raises CorruptError."""
         assert self.version.body is not None
         data = self._register.read_body(self.version.body)
         if data is None:
@@ -114,23 +118,27 @@ class UnlistedData:
     bucket: str
     key: bytes  # for deduplicated data, its id in hex
     data_id: DataId
-    is_alone: bool  # see UnlistedBody
+    is_alone: bool  # no other unlisted data has the same key
     chunks: Iterator[memoryview]
 
 
 class OfflineStore:
     """A read-only view of the store on these drives. Its memory use does not grow with the number of objects."""
 
-    def __init__(self, found: OfflineDrives, tier_copies: Sequence[Path] = ()) -> None:
-        """See OfflineCopies for `tier_copies`. Without a readable layout, the rows of all drives are used."""
-        self.layout = layout = _find_layout(found)
-        self._found = found
-        self._copies = OfflineCopies(found.origin, tier_copies)
-        self._system = OfflineRegisters(layout, KeySpace.SYSTEM, found.drives)
+    def __init__(self, offline: OfflineDrives, tier_copies: Sequence[Path] = ()) -> None:
+        """Reads the layout and the names of the buckets. Without a readable layout, the rows of all drives are used.
+
+        `tier_copies` are the directories into which tiers were downloaded. Raises FeatureLevelError.
+        """
+        layout = _find_layout(offline)
+        self.layout = layout
+        self._offline = offline
+        self._copies = OfflineCopies(offline.origin, tier_copies)
+        self._system = OfflineRegisters(layout, KeySpace.SYSTEM, offline.drives)
         # Without a layout, any drive may have any row, as with the system registers.
         key_space = KeySpace.OBJECTS if layout else KeySpace.SYSTEM
-        self._objects = OfflineRegisters(layout, key_space, found.drives)
-        self._shards = OfflineShards(layout, found)
+        self._objects = OfflineRegisters(layout, key_space, offline.drives)
+        self._shards = OfflineShards(layout, offline)
         self._nameless_bodies = 0
         self._unreadable_buckets = False
         self._names = dict(self._read_bucket_names())
@@ -138,8 +146,7 @@ class OfflineStore:
 
     def read_document(self, name: bytes) -> bytes | None:
         """Returns the content of a system register, or None if it is absent or unreadable."""
-        register = self._system.find(system_row(name))
-        return register.read_document() if register is not None else None
+        return self._system.read_document(name)
 
     def lacks_bucket(self, name: str) -> bool:
         """Returns whether it is certain that no bucket has this name."""
@@ -151,7 +158,7 @@ class OfflineStore:
             if not is_object(record.row) or is_shared(record.row):
                 continue
             name = self._name_of(bucket_of(record.row))
-            if not name:
+            if not name:  # the bucket is deleted
                 continue
             for register, version in _list_versions(record, self._objects):
                 yield OfflineObject(
@@ -172,7 +179,7 @@ class OfflineStore:
         listed = (
             data_id for listed_object in self.objects() for data_id in listed_object.list_data_ids()
         )
-        for body in find_unlisted(self._found, listed):
+        for body in find_unlisted(self._offline, listed):
             if body is None:
                 self._nameless_bodies += 1
                 continue
@@ -186,21 +193,24 @@ class OfflineStore:
                 key = object_key(owner)
             else:
                 continue
-            if bucket:
+            if bucket:  # otherwise it is deleted
                 chunks = self._shards.read_unlisted(body.header, body.payload_bytes)
                 yield UnlistedData(
                     bucket=bucket, key=key, data_id=data_id, is_alone=body.is_alone, chunks=chunks
                 )
 
     def _is_replaced(self, owner: RowKey, data_id: DataId) -> bool:
-        """Returns whether a key has a record that is newer than a body, and whose data is all known."""
+        """Returns whether a body that no listed version uses is certainly garbage.
+
+        That is so if its key has a record that is newer than the body, and all versions and parts of that are known.
+        """
         record = self._objects.find(owner)
         if record is None:
             return False
-        lists = [
+        part_lists = [
             version.body for version in record.state.versions if version.body and version.body.count
         ]
-        is_known = record.state.spilled is None and all(map(record.read_body, lists))
+        is_known = record.state.spilled is None and all(map(record.read_body, part_lists))
         return is_known and record.ballot.hlc >= data_id_hlc(data_id)
 
     def _find_shared(self, body: SharedBody) -> Part:
@@ -233,43 +243,53 @@ class OfflineStore:
 
     def describe_damage(self) -> list[str]:
         """Describes the drives that a finished call of `objects` could not read fully. No data need be lost."""
-        found = self._found
-        damaged = [drive.path for drive in found.drives if drive.index and drive.index.is_damaged]
-        return [*found.problems, *(f"the index of {path} is partly corrupt" for path in damaged)]
+        damaged = [
+            f"the index of {drive.path} is partly corrupt"
+            for drive in self._offline.drives
+            if drive.index is not None and drive.index.is_damaged
+        ]
+        return [*self._offline.problems, *damaged]
 
     @property
     def _knows_all_buckets(self) -> bool:
         return self._system.has_read_quorum and not self._unreadable_buckets
 
     def _read_bucket_names(self) -> Iterator[tuple[BucketId, str]]:
+        """Yields the id and the name of each bucket, and notes whether the record of any is unreadable."""
         for register in self._system.scan(FIRST_ROW, AFTER_SYSTEM):
-            if (name := bucket_name(register.row)) and register.state.live is not None:
-                data = register.read_document()
-                self._unreadable_buckets |= data is None
-                if data is not None:
-                    yield decode_bucket(data).bucket_id, name
+            name = bucket_name(register.row)
+            if not name or register.state.live is None:
+                continue
+            document = register.read_document()
+            if document is None:
+                self._unreadable_buckets = True
+            else:
+                yield decode_bucket(document).bucket_id, name
 
     def _find_name(self, bucket: BucketId) -> str:
-        """Returns the name of a bucket, or "" if it is deleted."""
+        """Returns the name of a bucket, or "" if it is deleted. One whose record may be lost is named after its id."""
         if self._objects.is_bucket_deleted(bucket):
             return ""
+        if bucket in self._names:
+            return self._names[bucket]
         # No real name begins with an underscore.
-        return self._names.get(bucket, "" if self._knows_all_buckets else f"_{bucket.hex()}")
+        return "" if self._knows_all_buckets else f"_{bucket.hex()}"
 
 
 def _read_with_fallback(
     sources: Sequence[Iterator[bytes | memoryview]],
 ) -> Iterator[bytes | memoryview]:
     """Yields the bytes of the first source. After a CorruptError, it continues at the same offset of the next one."""
-    done = 0
+    yielded_bytes = 0
     for source in sources:
         offset = 0
         try:
             for chunk in source:
                 offset += len(chunk)
-                if offset > done:
-                    yield chunk[done - offset :]
-                    done = offset
+                new_bytes = offset - yielded_bytes
+                if new_bytes > 0:
+                    yield chunk[-new_bytes:]
+                    yielded_bytes = offset
         except CorruptError:
             if source is sources[-1]:
                 raise
@@ -277,30 +297,34 @@ def _read_with_fallback(
             return
 
 
-def _find_layout(found: OfflineDrives) -> Layout | None:
+def _find_layout(offline: OfflineDrives) -> Layout | None:
     """Returns the newest copy of the layout, or else the content of its register."""
-    layout = found.find_layout()
-    if layout is None:
-        register = OfflineRegisters(None, KeySpace.SYSTEM, found.drives).find(
-            system_row(LAYOUT_DOCUMENT)
-        )
-        document = None if register is None else register.read_document()
-        layout = read_copy(document or b"")
-    return layout
+    layout = offline.find_layout()
+    if layout is not None:
+        return layout
+    system = OfflineRegisters(None, KeySpace.SYSTEM, offline.drives)
+    return read_copy(system.read_document(LAYOUT_DOCUMENT) or b"")
 
 
 def _list_versions(
     record: FoundRegister, registers: OfflineRegisters
 ) -> Iterator[tuple[FoundRegister, Version]]:
-    """Yields the versions of a key with their registers, by the rules of cluster.objects.spill.listing."""
-    yield from zip(repeat(record), record.state.versions)
+    """Yields each version of a key, with the register that holds it.
+
+    The newest versions are in the key's record, and older ones may have moved to spill registers. The rules are those
+    of cluster.objects.spill.listing.
+    """
+    for version in record.state.versions:
+        yield record, version
     spilled = record.state.spilled
-    if spilled is not None:
-        own = {version.order for version in record.state.versions}
-        start, stop = spills_from(record.row, spilled.below)
-        for spill in registers.scan(start, stop):
-            # The record itself has the versions of a spill register that is being filled or emptied.
-            if spill_oldest(spill.row) < spilled.below:
-                yield from (
-                    (spill, version) for version in spill.state.versions if version.order not in own
-                )
+    if spilled is None:
+        return
+    in_record = {version.order for version in record.state.versions}
+    start, stop = spills_from(record.row, spilled.below)
+    for spill in registers.scan(start, stop):
+        # The record itself has the versions of a spill register that is being filled or emptied.
+        if spill_oldest(spill.row) >= spilled.below:
+            continue
+        for version in spill.state.versions:
+            if version.order not in in_record:
+                yield spill, version

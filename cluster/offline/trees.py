@@ -53,7 +53,7 @@ class _Node(NamedTuple):
 
     entries: Sequence[_Entry]  # in order
     children: Sequence[int]
-    has_rows: bool
+    has_rows: bool  # False for an inner page of a table with rowids, whose entries are only keys
     is_intact: bool
 
 
@@ -68,34 +68,50 @@ class RawTree:
         self.is_damaged = False
 
     def scan(self, wanted: PageBounds, lost: Sequence[PageBounds] = ()) -> Iterator[list[Column]]:
-        """Yields rows in order, with several versions of some. `lost` has the gaps that the node has cut out."""
+        """Yields the columns of the wanted rows in order. A row that is also on an orphan may appear several times.
+
+        `lost` has the ranges whose pages a repair has cut out of the tree. They are filled from orphans, like gaps.
+        """
         detached = (self._fill(wanted.intersect(gap)) for gap in lost)
         for _, cell in heapq.merge(self._scan(wanted), *detached, key=itemgetter(0)):
             yield self._decode(self._read_payload(cell))
 
     def _scan(self, wanted: PageBounds) -> Iterator[_Entry]:
-        for item in self._walk([self._root], PageBounds(), wanted):
-            if isinstance(item, PageBounds):
+        """Yields the wanted entries of the tree, and fills each gap from the orphans."""
+        for step in self._walk([self._root], PageBounds(), wanted):
+            if isinstance(step, PageBounds):
                 self.is_damaged = True
-                yield from self._fill(wanted.intersect(item))
-            elif not isinstance(item, int):
-                yield item
+                yield from self._fill(wanted.intersect(step))
+            elif not isinstance(step, int):
+                yield step
 
     def _walk(
         self, path: list[int], bounds: PageBounds, wanted: PageBounds
     ) -> Iterator[int | _Entry | PageBounds]:
-        """Yields the trusted pages, the entries and the gaps of the subtree at the end of `path`."""
+        """Traverses the `wanted` keys of a subtree in order.
+
+        Args:
+            path: The numbers of the pages from the top down to the subtree's first page.
+            bounds: The keys that the parent page allows in the subtree.
+            wanted: The keys to visit.
+
+        Yields:
+            The number of each trusted page, each entry that is a row, and the bounds of each gap.
+        """
         node = self._node(path[-1])
         entries = node.entries
         if entries:
             is_in_place = bounds.includes(entries[0][0]) and bounds.includes(entries[-1][0])
         else:
             is_in_place = len(path) == 1  # only the root may be empty
-        if not node.is_intact or not is_in_place or path[-1] in path[:-1]:
+        is_cycle = path[-1] in path[:-1]
+        if not node.is_intact or not is_in_place or is_cycle:
             yield bounds
             return
         yield path[-1]
-        for index in range(bisect_left(entries, wanted.low, key=itemgetter(0)), len(entries) + 1):
+        first_wanted = bisect_left(entries, wanted.low, key=itemgetter(0))
+        # Child i has the keys between entries i - 1 and i, so there is one more child than entries.
+        for index in range(first_wanted, len(entries) + 1):
             is_last = index == len(entries)
             if node.children:
                 below = PageBounds(
@@ -109,38 +125,47 @@ class RawTree:
                 yield entries[index]
 
     def _fill(self, gap: PageBounds) -> Iterator[_Entry]:
+        """Returns the entries within a gap, in order, from all orphans whose keys overlap it."""
         pages = (
             page for page, keys in self._orphans if keys.includes(gap.low) or gap.includes(keys.low)
         )
         return heapq.merge(*(self._read_orphan(page, gap) for page in pages), key=itemgetter(0))
 
     def _read_orphan(self, page: int, wanted: PageBounds) -> Iterator[_Entry]:
+        """Yields the wanted rows of an orphan: those of its whole subtree if it is intact, and else only its own."""
         node = self._node(page)
         if node.is_intact:
-            items = self._walk([page], PageBounds(), wanted)
-            return (item for item in items if not isinstance(item, int | PageBounds))
-        return (entry for entry in node.entries if node.has_rows and wanted.includes(entry[0]))
+            for step in self._walk([page], PageBounds(), wanted):
+                if not isinstance(step, int | PageBounds):
+                    yield step
+        elif node.has_rows:
+            yield from ((key, cell) for key, cell in node.entries if wanted.includes(key))
 
     @cached_property
     def _orphans(self) -> list[tuple[int, PageBounds]]:
         """The top page of each detached subtree, with its keys. The search needs a byte of memory for each page."""
         is_known = self._pages.mark_free()
+        for page in self._list_trusted_pages(self._root):
+            is_known[page] = True
         tops = dict[int, PageBounds]()
-        for item in self._walk([self._root], PageBounds(), PageBounds()):
-            if isinstance(item, int):
-                is_known[item] = True
         for page in range(2, self._pages.count + 1):
-            if not is_known[page] and self._node(page).entries:
-                for item in self._walk([page], PageBounds(), PageBounds()):
-                    if isinstance(item, int):
-                        is_known[item] = True
-                        tops.pop(item, None)
-                keys = (key for key, _ in self._read_orphan(page, PageBounds()))
-                if first := next(keys, None):
-                    tops[page] = PageBounds(first, max(keys, default=first))
+            if is_known[page] or not self._node(page).entries:
+                continue
+            for reachable in self._list_trusted_pages(page):
+                is_known[reachable] = True
+                tops.pop(reachable, None)  # it was found before its parent
+            keys = (key for key, _ in self._read_orphan(page, PageBounds()))
+            if first := next(keys, None):
+                tops[page] = PageBounds(first, max(keys, default=first))
         return list(tops.items())
 
+    def _list_trusted_pages(self, top: int) -> Iterator[int]:
+        """Returns the numbers of the trusted pages in the subtree that begins at a page."""
+        steps = self._walk([top], PageBounds(), PageBounds())
+        return (step for step in steps if isinstance(step, int))
+
     def _parse(self, page: int) -> _Node:
+        """Reads a page. One that cannot be parsed, or that belongs to another table, has no entries."""
         content = self._pages.read(page)
         with suppress(ValueError):
             node = btree.parse_node(content)
@@ -148,19 +173,19 @@ class RawTree:
                 entries = [(key, cell) for cell in node.cells if (key := self._read_key(cell))]
                 is_intact = (
                     len(entries) == len(node.cells)
-                    and all(left[0] < right[0] for left, right in pairwise(entries))
+                    and all(left < right for (left, _), (right, _) in pairwise(entries))
                     and self._pages.is_intact(page, content)
                 )
-                entries.sort(key=itemgetter(0))
                 return _Node(
-                    entries,
-                    node.children if is_intact else (),
-                    node.kind != btree.TABLE_INNER,
-                    is_intact,
+                    entries=sorted(entries, key=itemgetter(0)),
+                    children=node.children if is_intact else (),
+                    has_rows=node.kind != btree.TABLE_INNER,
+                    is_intact=is_intact,
                 )
-        return _Node((), (), has_rows=False, is_intact=False)
+        return _Node(entries=(), children=(), has_rows=False, is_intact=False)
 
     def _read_key(self, cell: Cell) -> Key | None:
+        """Returns the primary key of a cell, or None if its columns do not have the types of this table's key."""
         if cell.rowid is not None:
             return (cell.rowid,)
         types = _KEY_TYPES[self._name]
@@ -170,18 +195,21 @@ class RawTree:
         return tuple(key) if tuple(map(type, key)) == types else None
 
     def _read_payload(self, cell: Cell) -> bytes:
+        """Returns the record of a cell with its overflow pages, as far as their chain leads. It is not verified."""
         payload = bytearray(cell.local)
         page = cell.overflow
-        seen = {0}
+        seen = {0}  # page 0 ends the chain
         while len(payload) < cell.size and page not in seen:
             seen.add(page)
             content = self._pages.read(page)
+            # An overflow page begins with the number of the next one.
             payload += content[4 : btree.USABLE_BYTES]
             page = btree.read_number(content)
         return bytes(payload[: cell.size])
 
     @staticmethod
     def _decode(payload: bytes, count: int | None = None) -> list[Column]:
+        """Returns the first `count` columns of a record, or all by default. A malformed record has none."""
         try:
             return list(islice(btree.decode_columns(payload), count))
         except (ValueError, IndexError):
