@@ -19,6 +19,7 @@ Other modules define what particular features keep in registers: the order and t
 place (`external`). The rest define the messages of background work, which compares drives (`anti_entropy`), finds
 unreferenced data (`remote_bodies`) and measures usage (`counts`). `fields` bounds the fields of all messages.
 
-Times whose names contain `hlc` are milliseconds of the hybrid clock. In a bitmap of drives, bit i stands for the drive
-with index i in the partition's `Members`. Labels such as I11 refer to the store's numbered invariants.
+Times whose names contain `hlc` are milliseconds of the hybrid clock. In a bitmap or a `PositionSet` of drives, the
+number i stands for the drive with index i in the partition's `Members`. Labels such as I11 refer to the store's
+numbered invariants.
 """

@@ -129,6 +129,7 @@ class Acceptor:
     """
 
     def __init__(self, control: Control, *, position: int, limits: Limits | None = None) -> None:
+        """Starts from the durable state. `position` is where the drive votes until it has stored a layout."""
         self.control = control
         self.holdings = Holdings.formatted_for(position)  # until the drive has a layout
         self.limits = limits if limits is not None else Limits()
@@ -167,10 +168,10 @@ class Acceptor:
 
     def check_scan(self, request: Scan | ScanUploads) -> Reply | None:
         """Like `check_request`, but it is enough that the drive votes in one partition of the key space."""
-        places = self.holdings.of_key_space(key_space_of(request.start))
+        holdings_in_range = self.holdings.of_key_space(key_space_of(request.start))
         if request.epoch != self.control.epoch:
             return StaleEpoch(self.control.epoch)
-        if all(place.role is not DriveRole.VOTER for place in places):
+        if all(holding.role is not DriveRole.VOTER for holding in holdings_in_range):
             return REBUILDING
         return self._check_bucket(request.start, request.bucket_epoch)
 
@@ -180,6 +181,8 @@ class Acceptor:
         """Returns StaleBucket if a fence refuses the request, otherwise None.
 
         A deleted bucket is refused at every bucket epoch, because its rows are dropped only once.
+
+        `has_promises` is true for an ACCEPT, which passes the fence of an era because its PREPARE has already done so.
         """
         fences = self.control.fences
         if fences:
@@ -211,10 +214,11 @@ class Acceptor:
         return GivePromise(reply=Promise(self.show(held)), ceiling_ms=ceiling)
 
     def show(self, held: Register) -> Register:
-        """Returns a state as it is sent to a reader, who must not count it as an accept if it is below the floor (I11).
+        """Returns a state as it is sent to a reader, with a mark if this copy must not count as an accept.
 
-        The floor may stand for the promises of a drive that held the position before. That drive may have promised a
-        higher ballot instead of accepting this one, so a majority with this drive does not make the state chosen.
+        A reader concludes that a state is chosen if a majority holds it. That is wrong for a state at or below
+        `gc_floor`: this drive may have copied it from the drive that held the position before, and the floor then
+        stands for the promises of that drive. It may have promised a higher ballot instead of accepting this one (I11).
         """
         if held.chosen or not BALLOT_ZERO < held.ballot <= self.control.gc_floor:
             return held
@@ -232,14 +236,19 @@ class Acceptor:
         return self.control.ceiling_ms
 
     def _promise(self, row: RowKey, ballot: Ballot) -> None:
+        """Records a promise, and evicts the oldest ones if they take too much memory.
+
+        An evicted promise is still kept, because `_promise_floor` rises to it and applies to every row without an
+        entry.
+        """
         promises = self._promises
         if promises.pop(row, None) is None:
             self._promised_bytes += len(row)
         promises[row] = ballot
         while len(promises) > self.limits.promises_kept or self._promised_bytes > PROMISED_BYTES:
-            oldest, forgotten = promises.popitem(last=False)
-            self._promised_bytes -= len(oldest)
-            self._promise_floor = max(self._promise_floor, forgotten)
+            evicted_row, evicted_ballot = promises.popitem(last=False)
+            self._promised_bytes -= len(evicted_row)
+            self._promise_floor = max(self._promise_floor, evicted_ballot)
 
     def forget_promises(self) -> None:
         """Replaces all promises with the highest one. This is safe, because it can only refuse more ballots."""
@@ -250,7 +259,11 @@ class Acceptor:
     def accept(
         self, message: Accept, held: Register | object, bodies_held: Collection[BodyId]
     ) -> WriteRow | Reply:
-        """Decides whether to accept a state. `bodies_held` are the body rows that this drive has for the register."""
+        """Decides whether to accept a state. `bodies_held` are the body rows that this drive has for the register.
+
+        The result is the write that the drive must make, or the reply if there is nothing to write.
+        """
+        # The condition only saves two calls in the usual case.
         if message.epoch != self.control.epoch or self.control.fences:
             refusal = self.check_epoch(message.epoch) or self._check_bucket(
                 message.row, message.bucket_epoch, has_promises=True
@@ -262,16 +275,16 @@ class Acceptor:
             return _NOT_HELD
 
         ballot = message.ballot
-        fenced = max(self.control.gc_floor, self.boot_floor)
+        floor = max(self.control.gc_floor, self.boot_floor)
         is_repair = False
         if not isinstance(held, Register):
             # A corrupt row is repaired by a full state above every ballot that it can have held.
-            if ballot <= max(fenced, self.corrupt_bound(message.row)):
+            if ballot <= max(floor, self.corrupt_bound(message.row)):
                 return ROW_DAMAGED
             held = Register()
             is_repair = True
         promised = self._promises.get(message.row, self._promise_floor)
-        if ballot < promised or ballot < held.ballot or ballot <= fenced:
+        if ballot < promised or ballot < held.ballot or ballot <= floor:
             return Nack(self.low(message.row, held))
         if ballot == held.ballot:
             return Accepted(0)  # a duplicate: the state is there, and keeps its chosen flag
@@ -279,8 +292,8 @@ class Acceptor:
         if self.is_expired(message.state, ballot):
             return Expired()
         stored = message.stored
-        needed = stored.body_ids
-        if needed and needed.difference(message.bodies, bodies_held):
+        needed_bodies = stored.body_ids
+        if needed_bodies and needed_bodies.difference(message.bodies, bodies_held):
             return NeedBodies()
         # After a gap the drive may also have missed the states that brought older parts.
         missed = is_repair or message.base != held.ballot
@@ -289,7 +302,9 @@ class Acceptor:
         if outdated and self._has_former_code(message.row, outdated):
             return _FORMER_CODE
 
-        if promised != ballot:
+        if (
+            promised != ballot
+        ):  # the drive has not seen the PREPARE, and accepting implies the promise
             self._promise(message.row, ballot)
         self._corrupt.pop(message.row, None)
         held_names_data = bool(held.state.versions) and held.state.names_data
@@ -300,7 +315,7 @@ class Acceptor:
             encoded=stored.encoded,
             missed=missed,
             ceiling_ms=self._raise_ceiling(ballot),
-            drop_bodies=frozenset(bodies_held) - needed if bodies_held else _NOTHING,
+            drop_bodies=frozenset(bodies_held) - needed_bodies if bodies_held else _NOTHING,
             repair=_own_parts(holding, parts) if parts else (),
             superseded=_superseded(held, message.state) if held_names_data else (),
             names_data=held_names_data or stored.names_data,
@@ -308,6 +323,7 @@ class Acceptor:
         )
 
     def _has_former_code(self, row: RowKey, outdated: Iterable[Part]) -> bool:
+        """Returns whether any of these parts has an erasure code that the row's partition no longer admits."""
         return not all(self.holdings.admits(row, part) for part in outdated)
 
     def corrupt_bound(self, row: RowKey) -> Ballot:
@@ -332,6 +348,9 @@ class Acceptor:
 
         `changed` says whether the row has changed since `message.version`. This cannot be derived from `held`, because
         a purged row is indistinguishable from one that never existed.
+
+        `bodies_held` and the result are as for `accept`. If the drive has the state already, it at most marks it as
+        chosen.
         """
         refusal = self.check_epoch(message.epoch)
         if refusal is not None:
@@ -348,14 +367,16 @@ class Acceptor:
             return RowChanged()
         ballot = message.ballot
         state = message.state
-        if ballot < held.ballot or not (message.chosen or holding.is_copying):
+        # A voter must not hold an undecided state that it never accepted, because readers would count it as an accept.
+        may_install = message.chosen or holding.is_copying
+        if ballot < held.ballot or not may_install:
             return Nack(held.ballot)
         if ballot == held.ballot:
             if held.chosen or not message.chosen:
                 return Done()
             return MarkChosen(register=Register(ballot=ballot, state=held.state, chosen=True))
-        needed = state.body_ids()
-        if needed.difference(message.bodies, bodies_held, message.lost):
+        needed_bodies = state.body_ids()
+        if needed_bodies.difference(message.bodies, bodies_held, message.lost):
             return NeedBodies()
         parts = (*all_parts(state), *_parts_in_new_lists(message, bodies_held))
         outdated = tuple(filter(self.holdings.is_outdated, parts))
@@ -370,30 +391,32 @@ class Acceptor:
             encoded=encode_state(state),
             missed=True,
             ceiling_ms=self._raise_ceiling(ballot),
-            drop_bodies=frozenset(bodies_held) - needed,
+            drop_bodies=frozenset(bodies_held) - needed_bodies,
             repair=_own_parts(holding, parts),
             superseded=_superseded(held, state),
             names_data=state.names_data or held.state.names_data,
             brings_outdated=bool(outdated),
         )
 
-    def purge(self, named: RowAt, held: Register | object) -> bool:
-        """Returns whether a tombstone may be deleted, and if so raises the floor to replace its op ring (I9).
+    def purge(self, tombstone: RowAt, held: Register | object) -> bool:
+        """Returns whether a tombstone may be deleted, and if so raises the floor of the drive.
 
-        An operation in the ring may be proposed again until OP_TTL after the tombstone, at any logical time within that
-        millisecond. A floor at the tombstone's own ballot would let it be applied twice.
+        The row must still hold the chosen tombstone that the request names. One that has changes is kept, because they
+        are not in their subscribers' queues yet (I23).
 
-        A tombstone that still has changes is kept, because they are not in their subscribers' queues yet (I23).
+        The op ring disappears with the row, so the floor must refuse every operation that it lists (I9). Such an
+        operation may be proposed again until OP_TTL after the tombstone, at any logical time within that millisecond. A
+        floor at the tombstone's own ballot would let it be applied twice.
         """
         if (
             not isinstance(held, Register)
-            or held.ballot != named.ballot
+            or held.ballot != tombstone.ballot
             or not held.chosen
             or not held.state.is_tombstone
             or held.state.changes
         ):
             return False
-        self.raise_floor(floor_at(named.ballot.hlc + self.limits.op_ttl_ms))
+        self.raise_floor(floor_at(tombstone.ballot.hlc + self.limits.op_ttl_ms))
         return True
 
     def raise_floor(self, floor: Ballot) -> bool:
@@ -410,6 +433,10 @@ class Acceptor:
         """Returns whether a state introduces an operation or data that is too old (I8).
 
         The result depends only on the state and the ballot, so all drives agree on it.
+
+        Only what the state introduces at `ballot` is checked. The commit must have begun within `op_ttl_ms` before that
+        ballot, and the data of a plain PUT must have been created within `max_put_ms` before the commit. The parts of a
+        multipart upload may be older, because the open upload protects them from garbage collection.
         """
         for version in state.versions:
             if version.version_ballot != ballot:
@@ -435,12 +462,12 @@ class Acceptor:
 
     def fence(self, message: Fence) -> bool:
         """Raises a bucket's fence, and returns whether the drive must make a change durable before it replies."""
-        present = self.control.fences.get(message.bucket, 0)
+        old_epoch = self.control.fences.get(message.bucket, 0)
         if message.dead:
             self.control.dead.add(message.bucket)
-        if message.bucket_epoch <= present and not message.dead:
+        if message.bucket_epoch <= old_epoch and not message.dead:
             return False
-        self.control.fences[message.bucket] = max(present, message.bucket_epoch)
+        self.control.fences[message.bucket] = max(old_epoch, message.bucket_epoch)
         return True
 
     def unfence(self, message: DropFences) -> list[BucketId]:
@@ -471,12 +498,16 @@ def _own_parts(holding: Holding, parts: Iterable[Part]) -> tuple[Part, ...]:
 def _new_parts(
     message: Accept, held: Register, bodies_held: Collection[BodyId], *, missed: bool
 ) -> tuple[Part, ...]:
-    """Returns the parts of an accepted state that the drive may see for the first time."""
+    """Returns the parts of an accepted state that the drive may see for the first time.
+
+    These are normally the parts that this ACCEPT introduces. If the drive has `missed` earlier states, they are all
+    parts.
+    """
     state = message.state
     ballot = message.ballot
     # Versions that return from a spill register may also be new to this drive.
-    is_new = missed or _adds_older_versions(held.state, state, ballot)
-    parts = all_parts(state) if is_new else introduced_parts(state, ballot)
+    needs_all = missed or _adds_older_versions(held.state, state, ballot)
+    parts = all_parts(state) if needs_all else introduced_parts(state, ballot)
     return (*parts, *_parts_in_new_lists(message, bodies_held))
 
 
@@ -484,11 +515,11 @@ def _superseded(held: Register, state: KeyState) -> tuple[Version, ...]:
     """Returns the versions with shards that `state` drops, or none unless `held` is known to be chosen."""
     if not held.chosen:
         return ()
-    present = {version.version_ballot for version in state.versions}
+    kept_ballots = {version.version_ballot for version in state.versions}
     return tuple(
         version
         for version in held.state.versions
-        if version.parts and version.version_ballot not in present
+        if version.parts and version.version_ballot not in kept_ballots
     )
 
 

@@ -35,10 +35,14 @@ class Limits:
 def is_collectable(chosen: Register, data_id: DataId, *, seen_chosen: bool, limits: Limits) -> bool:
     """Returns whether the shards of a plain (not multipart) PUT may be deleted (I7).
 
-    `chosen`, a chosen state of the register that owns the data, must not refer to it, and the data must be unable to
-    enter the register later. That is the case if it was referenced and then dropped, or if the state is so new that the
-    age rule refuses to introduce it. `seen_chosen` says whether this drive has seen a chosen state that referred to the
-    data.
+    They may if no state refers to them now, and none can do so later. The latter is certain if the data was referenced
+    and then dropped, or if the register has reached a ballot at which the age rule refuses to introduce it.
+
+    Args:
+        chosen: A chosen state of the register that owns the data.
+        data_id: The data, whose id tells when it was created.
+        seen_chosen: Whether this drive has seen an earlier chosen state that referred to the data.
+        limits: The limits of the age rule.
     """
     assert chosen.chosen
     if data_id in record_data(chosen.state):

@@ -2,6 +2,13 @@
 
 They belong to the unions Request and Reply of cluster.register.messages. They carry no bucket epoch, because they
 introduce no new data and their results never reach a client. `key_space` is as in that module.
+
+Several messages mention these terms:
+
+    missing row: A row of which the drive knows that it has missed a state, and which it has yet to fetch.
+    hint: A note on a drive that has accepted a state, which names the positions that have not.
+    repair queue: The list of the bodies whose shard the drive should have, but lacks.
+    version: A counter of the drive's changes, with which it detects that an Install is out of date.
 """
 
 import enum
@@ -37,7 +44,7 @@ _MAX_SYNC_BYTES = 4 << 20  # per page; an oversized row is sent with the bodies 
 
 
 class RowAt(NamedTuple):
-    """A register at a ballot."""
+    """The key of a row, and the ballot of one of its states."""
 
     row: WireRow
     ballot: Ballot
@@ -118,10 +125,11 @@ class ListMissing(Wire, frozen=True, kw_only=True, tag=13):
     start: WireRow = FIRST_ROW
     stop: WireRow | None = None
     key_space: WireInt = -1
-    only_corrupt: bool = False  # for display, which must not postpone undecided rows
+    # Status output sets this, because listing an undecided row postpones the next attempt to decide it.
+    only_corrupt: bool = False
 
     def covers(self, row: RowKey) -> bool:
-        """Returns whether a row is requested."""
+        """Returns whether a row is in the requested range."""
         return row >= self.start and (self.stop is None or row < self.stop)
 
 
@@ -133,10 +141,11 @@ class RaiseFloor(Wire, frozen=True, kw_only=True, tag=14):
 
 
 class ListHints(Wire, frozen=True, kw_only=True, tag=17):
-    """Requests the chosen rows that the drive at `position` missed, from up to `limit` hints in (after, stop).
+    """Requests the rows that another drive has missed, according to up to `limit` hints in (after, stop).
 
-    The range must cover only one key space, because the same drive has a different position in the system set. If
-    `drive` is given, it stands for that drive's position in the partition of each row.
+    Only rows that are known to be chosen are returned. The other drive is named by its `position` or, if `drive` is
+    given, by its id, from which the receiver finds its position in the partition of each row. The range must cover only
+    one key space, because the same drive has a different position in the system set.
     """
 
     position: WirePosition  # index among the drives that hold these registers
@@ -239,7 +248,7 @@ class DropMissingShards(Wire, frozen=True, kw_only=True, tag=26):
 
 
 class ReadHoldings(Wire, frozen=True, kw_only=True, tag=42):
-    """Asks how far a drive has followed the layout. With `sizes`, it also adds up its totals."""
+    """Asks how far a drive has carried out the layout of `epoch`. With `sizes`, it also adds up what it stores."""
 
     epoch: WireInt
     sizes: bool = False
@@ -276,7 +285,7 @@ class HeldBallots(Wire, frozen=True, tag=14):
 
 
 class SyncRow(NamedTuple):
-    """One row of a SyncPage, still encoded."""
+    """One row of a SyncPage. `flags` are as in a ScanRow, and `encoded` is the result of `encode_state`."""
 
     row: WireRow
     ballot: PackedBallot | None  # packed; None if the row is corrupt, which does not mean absent
@@ -300,9 +309,8 @@ class SyncPage(Wire, frozen=True, tag=15):
     rows: Sequence[SyncRow]
     next: WireRow | None
     gc_floor: Ballot
-    ceiling_ms: (
-        WireInt  # upper bound of all that the drive promised or accepted under earlier layouts
-    )
+    # The drive has promised and accepted no ballot above this hybrid time under earlier layouts.
+    ceiling_ms: WireInt
     fences: Sequence[BucketFence]
 
 
@@ -350,7 +358,7 @@ class MissingShardPage(Wire, frozen=True, tag=20):
 
 
 class Lacking(Wire, frozen=True, tag=21):
-    """The reply to FindLacking."""
+    """The reply to FindLacking: those of the requested bodies whose shard is missing or corrupt."""
 
     data: WireDataIds
 

@@ -104,12 +104,13 @@ class DropChanges(Wire, frozen=True, kw_only=True, eq=False, dict=True, tag=41):
     rows: NamedRows
 
     def apply(self, named: RowAt, state: KeyState) -> tuple[KeyState, bytes] | None:
-        """Returns the result of `without_changes` for one of the rows, and its encoding.
+        """Returns a row's state without the changes up to `named.ballot`, and its encoding, or None if it has none.
 
-        The drives of a node normally share their states, so it is computed once for all that receive this message.
+        The drives of a node normally share their state objects, so the result is computed once for all that receive
+        this message.
         """
-        before, result = self._results.get(named.row, (None, None))
-        if before is not state:
+        cached_state, result = self._results.get(named.row, (None, None))
+        if cached_state is not state:
             after = without_changes(state, named.ballot)
             result = None if after is None else (after, encode_state(after))
             self._results[named.row] = state, result
@@ -117,13 +118,17 @@ class DropChanges(Wire, frozen=True, kw_only=True, eq=False, dict=True, tag=41):
 
     @functools.cached_property
     def _results(self) -> dict[RowKey, tuple[KeyState | None, tuple[KeyState, bytes] | None]]:
+        """For each row, the state that `apply` was last given, and what it returned."""
         return {}
 
 
 def add_change(
     announcement: Announcement, base: KeyState, new: KeyState, ballot: Ballot, time_ms: int
 ) -> tuple[PendingChange, ...]:
-    """Returns the changes of `base`, and the one that leads to `new` at `ballot` if a subscription matches it."""
+    """Returns the pending changes for `new`: those of `base`, plus that of this write if it has a subscriber.
+
+    The write turns the state `base` into `new` at `ballot`. `time_ms` is its Unix time.
+    """
     difference = _find_difference(base, new)
     if difference is None:
         return base.changes
@@ -143,7 +148,11 @@ def add_change(
 def tell_observer(
     announcement: Announcement, base: KeyState, new: KeyState, ballot: Ballot, time_ms: int
 ) -> None:
-    """Passes the change that was committed at `ballot` to the observer, unless `new` already has a later one."""
+    """Passes the change of a committed write to the announcement's observer. The arguments are as for `add_change`.
+
+    The observer is not called if `new` includes a later write, because the difference from `base` would then mix the
+    two.
+    """
     if announcement.observer is None or not new.ring or new.ring[-1].ballot != ballot:
         return
     difference = _find_difference(base, new)
@@ -160,6 +169,7 @@ def _describe_change(
     time_ms: int,
     recipients: tuple[tuple[str, str], ...],
 ) -> PendingChange:
+    """Builds the change of `version`. `recipients` are pairs of subscriber and label."""
     return PendingChange(
         sequencer=ballot,
         time_ms=time_ms,
@@ -176,17 +186,21 @@ def _describe_change(
 
 
 def _find_difference(base: KeyState, new: KeyState) -> tuple[ChangeKind, Version] | None:
-    """Returns what a write did to the versions. A version that a new one replaces is not reported, as in S3."""
-    left = {version.version_ballot: version for version in base.versions}
+    """Returns what a write did to the versions, and to which one, or None if they are unchanged.
+
+    An added version takes precedence over a removed one, so a version that a new one replaces is not reported, as in
+    S3. A version with a new modification time counts as added.
+    """
+    unmatched = {version.version_ballot: version for version in base.versions}
     updated = None
     for version in new.versions:
-        old = left.pop(version.version_ballot, None)
+        old = unmatched.pop(version.version_ballot, None)
         if old is None or old.mtime_ms != version.mtime_ms:
             return ChangeKind.MARKER if version.delete_marker else ChangeKind.CREATED, version
         if old != version:
             updated = version
-    if left:
-        return ChangeKind.REMOVED, next(iter(left.values()))
+    if unmatched:
+        return ChangeKind.REMOVED, next(iter(unmatched.values()))
     return None if updated is None else (ChangeKind.UPDATED, updated)
 
 

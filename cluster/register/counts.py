@@ -68,9 +68,11 @@ def counted_bytes(key: bytes, size: int, attributes: bytes = b"") -> int:
 
 
 def count_register(row: RowKey, state: KeyState) -> Counts:
-    """Returns what a register holds. Parts and system registers count nothing.
+    """Returns what a register adds to the usage of its bucket.
 
-    The `bytes` of a segment of a queue are the number of its changes.
+    Only the key's own register counts the object, while its spill registers count their versions. A segment of the
+    change feed is counted under the pseudo-bucket of its queue, and its `bytes` are the number of its changes. All
+    other rows, such as parts and system registers, count nothing.
     """
     if is_object(row):
         key = row[BUCKET_ID_BYTES + 1 :]
@@ -83,7 +85,10 @@ def count_register(row: RowKey, state: KeyState) -> Counts:
         objects = 0
     else:
         return NO_COUNTS
-    markers = size = quota_bytes = tiered_bytes = 0
+    markers = 0
+    size = 0
+    quota_bytes = 0
+    tiered_bytes = 0
     for version in state.versions:
         markers += version.delete_marker
         size += version.size
@@ -98,4 +103,5 @@ def count_register(row: RowKey, state: KeyState) -> Counts:
 
 def add_counts(counts: Iterable[Counts]) -> Counts:
     """Returns the sum, field by field."""
-    return Counts(*map(sum, zip(*map(msgspec.structs.astuple, counts), strict=True)))
+    columns = zip(*map(msgspec.structs.astuple, counts), strict=True)
+    return Counts(*map(sum, columns))

@@ -27,8 +27,8 @@ EVERY_BUCKET = BucketId(b"\xff" * 16)
 # Passes the fences. Healing uses it, because it only rewrites states that were accepted before.
 ANY_EPOCH = (1 << 62) - 1
 _EPOCH_BITS = 36
-_EPOCHS = (1 << _EPOCH_BITS) - 1
-_REVISIONS = (1 << 6) - 1
+_EPOCH_MASK = (1 << _EPOCH_BITS) - 1
+_REVISION_MASK = (1 << 6) - 1
 
 
 def pack_bucket_epoch(era: int, epoch: int) -> int:
@@ -37,8 +37,11 @@ def pack_bucket_epoch(era: int, epoch: int) -> int:
 
 
 def any_revision(epoch: int) -> int:
-    """Returns the epoch, packed or not, for a request that does not depend on a cached record."""
-    return epoch | _REVISIONS
+    """Returns the epoch, packed or not, with the highest revision, which no fence of a mere revision refuses.
+
+    A request uses it if it does not depend on a cached bucket record.
+    """
+    return epoch | _REVISION_MASK
 
 
 def next_bucket_epoch(epoch: int) -> int:
@@ -48,15 +51,22 @@ def next_bucket_epoch(epoch: int) -> int:
 
 def refuses_only_revision(fence: int, asked: int) -> bool:
     """Returns whether a fence refuses the packed epoch `asked`, but would pass it with the highest revision."""
-    return asked & _EPOCHS < fence <= any_revision(asked & _EPOCHS)
+    epoch = asked & _EPOCH_MASK
+    return epoch < fence <= any_revision(epoch)
 
 
 def find_fence(
     fences: Mapping[BucketId, int], bucket: BucketId, asked: int, *, has_promises: bool
 ) -> int:
-    """Returns the fence that refuses a request with the packed epoch `asked`, or 0 if there is none."""
+    """Returns the fence that refuses a request with the packed epoch `asked`, or 0 if there is none.
+
+    The fence of the bucket is checked first, and then that of the era. The latter does not apply to system registers,
+    or to an ACCEPT, for which `has_promises` is true.
+    """
     fence = fences.get(bucket, 0)
-    if asked & _EPOCHS < fence:
+    if asked & _EPOCH_MASK < fence:
         return fence
-    era = 0 if has_promises or bucket == SYSTEM_BUCKET else fences.get(EVERY_BUCKET, 0)
-    return era if asked < era else 0
+    if has_promises or bucket == SYSTEM_BUCKET:
+        return 0
+    era_fence = fences.get(EVERY_BUCKET, 0)
+    return era_fence if asked < era_fence else 0

@@ -23,7 +23,7 @@ class ImportVersions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AdoptData(msgspec.Struct, frozen=True, kw_only=True):
-    """Makes an ordinary version of the external one with this ballot.
+    """Makes the external version with this ballot an ordinary one, whose data is `local`.
 
     It has no effect after the hybrid time `until_ms`, when the data may have been collected as unreferenced (I7). The
     parts of a long list must have an `intro` above the version ballot.
@@ -42,7 +42,11 @@ def was_written(state: KeyState) -> bool:
 def apply_external(
     mutation: ImportVersions | AdoptData, base: KeyState, ballot: Ballot
 ) -> KeyState | None:
-    """Returns the new state, or None if the mutation no longer applies."""
+    """Returns the state after a mutation is applied to `base` at `ballot`, or None if it no longer applies.
+
+    That is so after its deadline, if the key to import has been written, or if the version to adopt is gone or no
+    longer external.
+    """
     if ballot.hlc > mutation.until_ms:
         return None
     if isinstance(mutation, ImportVersions):

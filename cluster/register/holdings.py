@@ -60,17 +60,17 @@ class HoldingsRecord(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def mask(self) -> int:
-        """The mask of the layout."""
+        """The mask of the layout, which selects the bits of a row's hash that name its partition."""
         return self.masks.get(0, 0)
 
     @property
     def tagged_mask(self) -> int:
-        """No row has a tag from before this mask."""
+        """The mask under which all rows were last tagged. It lags behind `mask` for a while after a split."""
         return self.tagged.get(0, 0)
 
 
 def _pack_mask(mask: int) -> dict[int, int]:
-    """Returns a mask in the form in which a HoldingsRecord stores it."""
+    """Returns a mask in the form in which a HoldingsRecord stores it: under the key 0, and not at all if it is 0."""
     return {0: mask} if mask else {}
 
 
@@ -117,7 +117,7 @@ class Holdings:
 
     @classmethod
     def formatted_for(cls, position: int) -> "Holdings":
-        """Returns the holdings of a drive that has no layout yet."""
+        """Returns the holdings of a drive that has no layout yet. It votes on all rows, at `position`."""
         roles = [
             Holding(partition, position, DriveRole.VOTER) for partition in (PartitionId(0), SYSTEM)
         ]
@@ -127,14 +127,14 @@ class Holdings:
     def stored(
         cls, drive: DriveId, layout: Layout | None, record: HoldingsRecord | None
     ) -> "Holdings":
-        """Returns the holdings of a drive that has stored this layout, or an unreadable one, and this record."""
+        """Returns the holdings of a drive from what it has stored. `layout` is None if that is unreadable."""
         roles = [] if layout is None else list(_find_roles(layout, drive))
         return cls(drive, roles, layout, record)
 
     # -- rows
 
     def tag_of(self, partition: PartitionId) -> int:
-        """Returns the tag of a partition's rows, in its place among their flags."""
+        """Returns the tag of a partition's rows, shifted so that it can be combined with their flags."""
         return 0 if partition == SYSTEM else partition << TAG_SHIFT
 
     def locate(self, row: RowKey) -> PartitionId:
@@ -152,10 +152,15 @@ class Holdings:
 
     def of_key_space(self, key_space: KeySpace) -> list[Holding]:
         """Returns the drive's places in the partitions of a key space."""
-        return [place for place in self.held.values() if KeySpace.of(place.partition) is key_space]
+        return [
+            holding for holding in self.held.values() if KeySpace.of(holding.partition) is key_space
+        ]
 
     def position_of(self, drive: DriveId, row: RowKey) -> int | None:
-        """Returns the position at which any drive votes on a row of an object, if it does. It needs a layout."""
+        """Returns the position at which `drive`, which may be another one, votes on the row of an object.
+
+        The result is None if it does not vote there, or if this drive has no layout.
+        """
         partition = self.layout and self.layout.find_partition(self.locate(row))
         if not partition:
             return None
@@ -185,13 +190,19 @@ class Holdings:
         return self.layout.admits(partition, Code(part.k, part.m))
 
     def keeps_shard(self, owner: RowKey, position: int) -> bool:
-        """Returns whether the layout puts this position of a key's bodies on the drive, now or soon."""
+        """Returns whether this drive should keep shard number `position` of the bodies of the register `owner`.
+
+        It should if the layout names it for that position of the owner's partition, even if only as a successor.
+        """
         if self.layout is None:
             return position in self.positions
         return (self.locate(owner), position) in self._places
 
     def has_given_up(self, partition: PartitionId) -> bool:
-        """Returns whether a partition's shards are deleted. They are kept while the drive is about to get it back."""
+        """Returns whether the drive no longer keeps a partition's shards, because the layout does not name it there.
+
+        The result is False while any stale partition has yet to be cleaned up, and if the drive has no layout.
+        """
         if self.layout is None or self.record is None or self.stale:
             return False
         return all(assigned.id != partition for assigned, _ in self.layout.positions_of(self.drive))
@@ -199,30 +210,40 @@ class Holdings:
     # -- changes
 
     def under(self, drive: DriveId, layout: Layout) -> "Holdings":
-        """Returns the holdings after the drive has stored a layout, which may be many epochs ahead of its last one."""
+        """Returns the holdings after the drive has stored a layout, which may be many epochs ahead of its last one.
+
+        A partition becomes stale unless the drive has had a role in it without interruption since its last layout. One
+        that was stale stays so, until `after_cleanup`.
+        """
         roles = {holding.partition: holding for holding in _find_roles(layout, drive)}
-        old = self.record or HoldingsRecord(0, 0, {}, frozenset(), frozenset(), {})
+        old = self.record or HoldingsRecord(
+            reserved=0, epoch=0, masks={}, held=frozenset(), stale=frozenset(), tagged={}
+        )
         masks = _pack_mask(layout.mask)
         stale = set[PartitionId]()
-        for was in old.held | old.stale:
-            # The partition `was` may have been split since. `now` is each of the partitions that it has become.
-            for now in family_of(was, old.mask, layout.mask):
-                has_stayed = now in roles and roles[now].since <= old.epoch
-                if was in old.stale or not has_stayed:
-                    stale.add(now)
+        for former_partition in old.held | old.stale:
+            # It may have been split into several partitions since.
+            for partition in family_of(former_partition, old.mask, layout.mask):
+                has_stayed = partition in roles and roles[partition].since <= old.epoch
+                if former_partition in old.stale or not has_stayed:
+                    stale.add(partition)
+        may_have_rows = bool(old.held or old.stale)
         record = HoldingsRecord(
-            old.reserved,
-            layout.epoch,
-            masks,
-            frozenset(roles),
-            frozenset(stale),
-            old.tagged if old.held or old.stale else masks,
+            reserved=old.reserved,
+            epoch=layout.epoch,
+            masks=masks,
+            held=frozenset(roles),
+            stale=frozenset(stale),
+            tagged=old.tagged if may_have_rows else masks,
         )
         return Holdings(drive, roles.values(), layout, record)
 
     @property
     def inherited_floor(self) -> Ballot:
-        """The bound on the promises of the drives whose votes this one may have taken over."""
+        """The highest ballot that the drives whose votes this one has taken over may have promised.
+
+        This drive does not know their promises, so it must refuse all ballots up to this one.
+        """
         if self.layout is None:
             return BALLOT_ZERO
         positions = (
@@ -234,10 +255,18 @@ class Holdings:
         return floor_at(floor_ms) if floor_ms else BALLOT_ZERO
 
     def after_cleanup(self, begun: "Holdings", deleted: Collection[PartitionId]) -> "Holdings":
-        """Returns the holdings after a pass that began under `begun` has tagged all rows, and deleted some."""
+        """Returns the holdings after a pass over all rows, which has renewed their tags and deleted stale partitions.
+
+        `begun` are the holdings at the start of the pass, and `deleted` are partitions under its mask. They may have
+        been split since.
+        """
         assert self.record is not None
-        gone = {now for was in deleted for now in family_of(was, begun.mask, self.mask)}
-        record = replace(self.record, stale=self.stale - gone, tagged=_pack_mask(begun.mask))
+        cleaned = {
+            partition
+            for former_partition in deleted
+            for partition in family_of(former_partition, begun.mask, self.mask)
+        }
+        record = replace(self.record, stale=self.stale - cleaned, tagged=_pack_mask(begun.mask))
         return Holdings(self.drive, self.roles.values(), self.layout, record)
 
     @property
@@ -259,6 +288,7 @@ def _find_places(layout: Layout | None, drive: DriveId) -> set[tuple[PartitionId
 
 
 def _is_in_service(drive: DriveId, roles: Collection[Holding], layout: Layout | None) -> bool:
+    """Returns whether a drive takes part in the cluster's work, which it does not while it rebuilds all partitions."""
     if roles:
         return any(holding.role is not DriveRole.REBUILDING for holding in roles)
     # A listed drive without a role is in service, so that a handover can count on it from its first epoch.
@@ -266,11 +296,16 @@ def _is_in_service(drive: DriveId, roles: Collection[Holding], layout: Layout | 
 
 
 def _is_voter(position: Position) -> bool:
+    """Returns whether the drive at a position votes. After a forced recovery, it does so even while refilling."""
     return position.voting or position.recovery == "refilling"
 
 
 def _find_roles(layout: Layout, drive: DriveId) -> Iterator[Holding]:
-    """Yields the drive's places in the partitions of objects, and then its place among the system drives."""
+    """Yields the drive's places in the partitions of objects, and then its place among the system drives.
+
+    The system registers are either on the drives of the partition `layout.system_set`, whose role then applies to them
+    as well, or on drives that the layout lists separately.
+    """
     of_system = None
     for partition, number in layout.positions_of(drive):
         role_and_since = _find_role(layout, partition, number, drive)
@@ -291,10 +326,15 @@ def _find_roles(layout: Layout, drive: DriveId) -> Iterator[Holding]:
 def _find_role(
     layout: Layout, partition: Partition, number: int, drive: DriveId
 ) -> tuple[DriveRole, int] | None:
-    """Returns a drive's role at a position that names it, and since when it has been there."""
+    """Returns a drive's role at position `number` of a partition, and the epoch since which it has stored its rows.
+
+    The position names the drive as its holder, as the previous holder, or as the successor in a handover. The result is
+    None for a successor that has not begun to copy.
+    """
     position = partition.positions[number]
     resize = partition.resize
     if position.drive == drive and resize is not None and number >= partition.readers:
+        # The position is one that the resize adds or, once it has switched, removes.
         role = DriveRole.FORMER if resize.switched_since else DriveRole.LEARNER
         return role, position.since
     if position.drive == drive:

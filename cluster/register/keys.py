@@ -72,7 +72,10 @@ def number_of_part(row: RowKey) -> int:
 
 
 def spill_row(owner: RowKey, oldest: bytes, moved: Ballot) -> RowKey:
-    """Returns the row key of a spill register of `owner`, from its oldest version's id and the move's ballot."""
+    """Returns the row key of a spill register of the object `owner`.
+
+    `oldest` is the order key of the oldest version in it, and `moved` the ballot at which the move began.
+    """
     return RowKey(_spill_prefix(owner) + _complement(oldest) + moved.pack() + object_key(owner))
 
 
@@ -95,15 +98,17 @@ def spill_ballot(row: RowKey) -> Ballot:
 
 
 def _spill_prefix(owner: RowKey) -> bytes:
+    """Returns the bytes with which the row keys of all spill registers of an object begin."""
     return bucket_of(owner) + _SPILL + blake2b(object_key(owner), digest_size=16).digest()
 
 
 def _complement(order: bytes) -> bytes:
+    """Inverts every bit, which reverses the order in which keys of equal length sort."""
     return bytes(255 - byte for byte in order)
 
 
 def alias_row(owner: RowKey, foreign_id: bytes, order: bytes, version_ballot: Ballot) -> RowKey:
-    """Returns the row key of the alias of one of `owner`'s versions."""
+    """Returns the row key of an alias, which leads from the foreign id of a spilled version to its order key."""
     prefix, _ = aliases_of(owner, foreign_id)
     return RowKey(prefix + order + version_ballot.pack() + object_key(owner))
 
@@ -142,7 +147,10 @@ def queue_id(subscriber: str) -> BucketId:
 
 
 def segment_row(subscriber: str, oldest_ms: int, unique: Ballot) -> RowKey:
-    """Returns the row key of a segment of a queue, whose oldest change has the time `oldest_ms`."""
+    """Returns the row key of a segment of a queue, whose oldest change has the time `oldest_ms`.
+
+    The ballot `unique` only tells segments with the same time apart.
+    """
     order = max(oldest_ms, 0).to_bytes(8, "big") + unique.pack()
     return RowKey(queue_id(subscriber) + _SEGMENT + order + subscriber.encode())
 

@@ -16,12 +16,19 @@ LEAST_TO_OUTVOTE = 2  # drives that lack the row
 
 
 def may_be_purged(ballot: Ballot, now_ms: int) -> bool:
-    """Returns whether a tombstone that has replaced a state can have been purged by this hybrid time (I9)."""
+    """Returns whether the state at `ballot` is so old that a tombstone may have replaced it and been purged.
+
+    A tombstone is purged no sooner than OP_TTL_MS after it was written (I9). `now_ms` is hybrid time.
+    """
     return ballot.hlc < now_ms - OP_TTL_MS
 
 
 def find_lone_holder(registers: Mapping[int, Register]) -> int | None:
-    """Returns the only one of several drives that has a row, unless that is a tombstone, or else None."""
+    """Returns the index of the only drive that has a row, given the states of the drives by index.
+
+    The result is None if several drives have it or none does, and if only one drive has replied. It is also None if the
+    copy is a tombstone, which cannot bring a key back.
+    """
     holder = None
     for index, register in registers.items():
         if register.ballot != BALLOT_ZERO:

@@ -8,6 +8,9 @@ or 0 for system registers. A drive that may not vote replies NotVoting, and neve
 request for a range concerns all partitions of its key space in which the drive votes.
 
 The messages are encoded as they are declared. Their tags must never be changed or reused.
+
+The bounds of the fields are in cluster.register.fields. The messages of background work are in
+cluster.register.anti_entropy, and the unions Request and Reply below list all of them.
 """
 
 import enum
@@ -63,13 +66,16 @@ from cluster.register.records import BodyId, KeyState, Register, encode_state
 
 
 class _BesideAccept(Wire, frozen=True, dict=True):
-    """A small message that takes the path of its write's ACCEPT (ADR 76). `is_bulk` is no field, and is not sent."""
+    """A PREPARE or a LEARN, which uses the same connection as the ACCEPT of its write so that it stays in order.
+
+    `is_bulk` says whether that is the connection for shards (ADR 76). It is not a field, and is not sent.
+    """
 
     is_bulk = False
 
     def routed(self, *, is_bulk: bool) -> Self:
-        """Sets `is_bulk` of a new message, and returns the message."""
-        vars(self)["is_bulk"] = is_bulk
+        """Chooses the connection for a new message, and returns the message."""
+        vars(self)["is_bulk"] = is_bulk  # the struct is frozen, so it cannot be assigned
         return self
 
 
@@ -140,11 +146,13 @@ class Query(Wire, frozen=True, kw_only=True, tag=4):
     bucket_epoch: WireInt
     bodies: bool = False
     key_space: WireInt = -1
-    with_shards: bool = False  # see Value
+    with_shards: bool = (
+        False  # also requests the shards of a small object, which saves a GET a round trip
+    )
 
 
 class ReadBody(Wire, frozen=True, kw_only=True, tag=5):
-    """Requests one body row of a register."""
+    """Requests a body row, which holds the data of an inline object or a long part list. The reply is Body."""
 
     row: WireRow
     body: WireBodyId
@@ -164,9 +172,9 @@ class Skip(enum.IntEnum):
     """Selects the rows that a scan omits. A row is omitted as dead only if it is known to be chosen."""
 
     NOTHING = 0
-    GONE = 1
-    NOT_LIVE = 2
-    NO_CHANGES = 3
+    GONE = 1  # tombstones
+    NOT_LIVE = 2  # tombstones, and all other rows for which a GET finds no object
+    NO_CHANGES = 3  # rows without changes for subscribers
 
     @property
     def pattern(self) -> tuple[int, int]:
@@ -180,7 +188,7 @@ class Skip(enum.IntEnum):
 
 
 _PATTERNS = {
-    Skip.NOTHING: (0, 1),
+    Skip.NOTHING: (0, 1),  # no flags match this
     Skip.GONE: (CHOSEN | GONE, CHOSEN | GONE),
     Skip.NOT_LIVE: (CHOSEN | LIVE, CHOSEN),
     Skip.NO_CHANGES: (CHANGES, 0),
@@ -289,7 +297,7 @@ class Expired(Wire, frozen=True, tag=5):
 
 
 class Value(Wire, frozen=True, tag=6):
-    """The reply to Query."""
+    """The reply to Query: the drive's accepted state, with the data that was requested if the drive has it."""
 
     register: Register
     bodies: WireBodies = msgspec.field(default_factory=dict)

@@ -46,7 +46,7 @@ from cluster.register.tiering import SetTiered, apply_tiered
 
 
 class _Data(msgspec.Struct, frozen=True, tag=True, kw_only=True):
-    pass
+    """The base class of the preconditions, the mutations and their results in this module."""
 
 
 class Absent(_Data, frozen=True):
@@ -275,20 +275,21 @@ def requires_object(conditions: tuple[Precondition, ...]) -> bool:
 
 
 def check_not_moved(mutation: Mutation | None, base: KeyState) -> Refused | None:
-    """Returns a refusal if the mutation targets a version that is in, or is moving to, another register.
+    """Returns a refusal if the mutation targets a version that is in, or is moving to, a spill register.
 
-    An insertion is refused in the same way whenever its caller has to look at the key's versions first.
+    The insertion of a version from another store is refused in the same way, unless `base` proves that the key lacks
+    it. In both cases, the caller must look the version up, and then try again.
     """
     match mutation:
         case PutVersion(insertion=insertion) | CompleteUpload(insertion=insertion):
-            is_here = insertion is None or may_insert(insertion, base)
+            may_proceed = insertion is None or may_insert(insertion, base)
         case DeleteVersion(version_id=version_id):
-            is_here = may_delete(version_id, base)
+            may_proceed = may_delete(version_id, base)
         case SetAttributes() | SetTiered() | AdoptData() | ReplacePart() | ReplacePartList():
-            is_here = may_change(mutation.version_ballot, base)
+            may_proceed = may_change(mutation.version_ballot, base)
         case _:
             return None
-    return None if is_here else Refused(reason="moved", base=base)
+    return None if may_proceed else Refused(reason="moved", base=base)
 
 
 def _violation(condition: Precondition, base: KeyState) -> str | None:
@@ -340,12 +341,14 @@ def _is_as_read(condition: AttributesAre | HeadIs | HeadIsNot, base: KeyState) -
 
 
 def _exceeded_limit(condition: BelowVersionLimit | BelowUploadLimit, base: KeyState) -> str | None:
+    """Returns the reason for refusing another upload or version (see Refused), or None if there is room for it."""
     if isinstance(condition, BelowUploadLimit):
         return None if len(base.uploads) < MAX_UPLOADS else "uploads"
     return None if _fits_another_version(base) else "versions"
 
 
 def _fits_another_version(base: KeyState) -> bool:
+    """Returns whether a record is below the limits on the number of its versions and on its size."""
     if len(base.versions) >= MAX_VERSIONS:
         return False
     # A drive that missed some states gets the whole next one, with all bodies, in one message.
@@ -387,16 +390,19 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
         case OpenUpload() | CountPart():
             return replace(base, uploads=_change_uploads(mutation, base.uploads, ballot))
         case AbortUpload(upload_id=upload_id):
-            return _close(base, upload_id)
+            return _close_upload(base, upload_id)
         case CompleteUpload(upload_id=upload_id, version=version):
-            placed, new = _introduce(version, _close(base, upload_id), ballot, mutation)
+            placed, new = _introduce(version, _close_upload(base, upload_id), ballot, mutation)
             done = CompletedUpload(upload_id, ballot, placed.etag, placed.version_id)
-            return replace(new, done=(*base.done, done)[-DONE_KEPT:])
+            completions = (*base.done, done)
+            return replace(new, done=completions[-DONE_KEPT:])
         case MoveVersions() | FillSpill() | CloseSpill():
             return apply_spill(mutation, base, ballot) or Unchanged()
 
 
 def _set_attributes(mutation: SetAttributes, base: KeyState) -> KeyState:
+    """Returns the state with the new attributes. It has the same content as `base` if the version is gone."""
+
     def change(version: Version) -> Version:
         if version.version_ballot != mutation.version_ballot:
             return version
@@ -411,7 +417,11 @@ def _place_data(
     base: KeyState,
     ballot: Ballot,
 ) -> KeyState | Unchanged:
-    """Applies a mutation that changes only where the data of versions is, and that has a deadline."""
+    """Applies one of the mutations that say where the data of versions is stored.
+
+    Each has a deadline, after which the result is Unchanged. So it is if the version is no longer as the mutation
+    expects.
+    """
     match mutation:
         case ImportVersions() | AdoptData():
             return apply_external(mutation, base, ballot) or Unchanged()
@@ -424,6 +434,8 @@ def _place_data(
 def _replace_parts(
     mutation: ReplacePart | ReplacePartList, base: KeyState, ballot: Ballot
 ) -> KeyState | Unchanged:
+    """Makes a version refer to copies of its data, unless the deadline has passed or it no longer has the old data."""
+
     def change(version: Version) -> Version:
         if version.version_ballot != mutation.version_ballot:
             return version
@@ -442,6 +454,7 @@ def _replace_parts(
 def _change_uploads(
     mutation: OpenUpload | CountPart, uploads: tuple[Upload, ...], ballot: Ballot
 ) -> tuple[Upload, ...]:
+    """Returns the open uploads of a key with a new one added, or with the quota bytes of one increased."""
     if isinstance(mutation, OpenUpload):
         return (*uploads, replace(mutation.upload, created=ballot))
     return tuple(
@@ -460,7 +473,8 @@ def _introduce(
     return placed, add_version(placed, base, mutation.insertion)
 
 
-def _close(base: KeyState, upload_id: UploadId) -> KeyState:
+def _close_upload(base: KeyState, upload_id: UploadId) -> KeyState:
+    """Returns the state without this open upload."""
     still_open = tuple(upload for upload in base.uploads if upload.upload_id != upload_id)
     return replace(base, uploads=still_open)
 
@@ -471,7 +485,10 @@ def record_data(state: KeyState) -> frozenset[DataId]:
 
 
 def removed_data(old: KeyState, new: KeyState) -> tuple[DataId, ...]:
-    """Returns the sorted data ids that `old` has and `new` has dropped. Spilled versions keep their data."""
+    """Returns the sorted data ids that the state `old` refers to and its successor `new` has dropped.
+
+    A version that has only moved to a spill register keeps its data, so that is not included.
+    """
     before = {
         part.data_id
         for version in old.versions

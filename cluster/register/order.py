@@ -4,6 +4,8 @@ Versions are sorted by their order keys, with which the ids of named versions be
 all that the record knows, which is normally its packed ballot. A version from another cluster brings its key with it,
 and is inserted wherever that key belongs. An order key is only ever compared with other order keys, so a cluster with a
 wrong clock cannot move the ballots of another.
+
+A *gap* is a version that only holds the place of one that an import could not read. A later import may replace it.
 """
 
 import msgspec
@@ -56,25 +58,34 @@ class NoteDeletion(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def may_insert(insertion: Insertion, base: KeyState) -> bool:
-    """Returns whether `base` proves that the key lacks the version, and can take it now.
+    """Returns whether the record `base` can take a version from another store now, without creating a duplicate.
 
-    It takes the place of its gap in one step, and only while that is unchanged, so that no lock is lost in between.
+    If it cannot, the caller must look at the key's versions, including those in spill registers, and describe what it
+    has seen in a new Insertion.
     """
     present = find_inserted(insertion, base)
     if present is not None:
+        # A gap is replaced in one step, and only while it is as the caller has seen it, so that no lock is lost.
         return present == insertion.gap and may_change(present.version_ballot, base)
-    if was_deleted(insertion, base) or (insertion.gap is not None and not insertion.joins):
+    if was_deleted(insertion, base):
         return False
+    if insertion.gap is not None and not insertion.joins:
+        return False  # the caller has seen the gap in this record, which no longer has it
     spilled = base.spilled
     if spilled is None:
         return True
-    if not insertion.foreign_id and (not insertion.order or insertion.order >= spilled.edge):
+    is_above_spills = not insertion.order or insertion.order >= spilled.edge
+    if is_above_spills and not insertion.foreign_id:
         return True
+    # A spill register might have the version, so none may have changed since the caller has searched them.
     return spilled.move is Move.NONE and spilled.changed == insertion.searched
 
 
 def find_inserted(insertion: Insertion, state: KeyState) -> Version | None:
-    """Returns the version of a register that has the order key or the foreign id of an insertion, or is its gap."""
+    """Returns the version of a register that is the same as the one to insert, or is the gap for it, if there is one.
+
+    A version is recognized by its order key or its foreign id. A null version without an order key matches only a gap.
+    """
     if insertion.is_null and not insertion.order:
         gaps = (version for version in state.versions if version.is_gap)
         return next((gap for gap in gaps if gap.version_id is None), None)
@@ -82,14 +93,18 @@ def find_inserted(insertion: Insertion, state: KeyState) -> Version | None:
 
 
 def was_deleted(insertion: Insertion, base: KeyState) -> bool:
-    """Returns whether the version must stay deleted."""
+    """Returns whether the record remembers that this version was deleted, and the insertion may not revive it."""
     return not insertion.revives and insertion.order in base.deleted
 
 
 def place_version(
     version: Version, base: KeyState, ballot: Ballot, insertion: Insertion | None, *, named: bool
 ) -> Version:
-    """Returns a new version with the ballot, the id, the order key and the dates that it gets on top of `base`."""
+    """Returns a new version with the ballot, the id, the order key and the dates that it gets on top of `base`.
+
+    `insertion` is None for a local write, which gets an id if `named` is true and otherwise is the null version. For a
+    version from another store, the insertion decides that instead.
+    """
     head = base.head
     # A promise only returns states with lower ballots, so version ballots are unique.
     assert head is None or head.version_ballot < ballot
@@ -100,6 +115,7 @@ def place_version(
     else:
         order = insertion.order or _next_order(base, packed)
         foreign_id = insertion.foreign_id
+        # A key has at most one null version, so a second one gets an id.
         named = not insertion.is_null or any(
             other.version_id is None and other.order != order for other in base.versions
         )
@@ -115,7 +131,11 @@ def place_version(
 
 
 def add_version(version: Version, base: KeyState, insertion: Insertion | None) -> KeyState:
-    """Returns the state with a result of `place_version`. A null version replaces the previous one."""
+    """Returns the state with a result of `place_version` added, and starts a spill if it has become too long.
+
+    A local write goes first, and replaces the null version if it is one itself. An inserted version is sorted in by its
+    order key, and replaces only a gap with that key.
+    """
     ballot = version.version_ballot
     if insertion is None:
         remaining = remove_version(base, version.version_id, ballot)
@@ -137,13 +157,17 @@ def remove_version(base: KeyState, version_id: bytes | None, ballot: Ballot) -> 
     for index, version in enumerate(base.versions):
         if version.version_id == version_id:
             remaining = replace(base, versions=base.versions[:index] + base.versions[index + 1 :])
-            is_noted = version.is_replica or version.order > ballot.pack()
-            return note_deletion(remaining, version.order) if is_noted else remaining
+            must_remember = version.is_replica or version.order > ballot.pack()
+            return note_deletion(remaining, version.order) if must_remember else remaining
     return base
 
 
 def note_deletion(base: KeyState, order: bytes) -> KeyState:
-    """Adds an order key to those of the deleted versions. The oldest entry gives way, unless it is the highest."""
+    """Returns the state with an order key added to those of the deleted versions that it remembers.
+
+    If there are too many, the oldest entry is dropped. The highest is always kept, because `_next_order` must exceed
+    it.
+    """
     deleted = [*(other for other in base.deleted if other != order), order]
     if len(deleted) > DELETIONS_KEPT:
         is_oldest_highest = deleted[0] == max(deleted)
@@ -152,12 +176,17 @@ def note_deletion(base: KeyState, order: bytes) -> KeyState:
 
 
 def _next_order(base: KeyState, packed: bytes) -> bytes:
-    """Returns the order key of a local write with this packed ballot."""
-    highest = max((base.versions[0].order if base.versions else b"", *base.deleted))
+    """Returns the order key of a local write: its packed ballot, unless the record knows a higher order key.
+
+    That happens if a version has come from a cluster whose clock is ahead. The result is then just above that key.
+    """
+    newest = base.versions[0].order if base.versions else b""
+    highest = max((newest, *base.deleted))
     if packed > highest:
         return packed
     # Other writes, here or in another cluster, may follow the same version. The hash of the ballot tells them apart.
-    return (int.from_bytes(highest[:8]) + 1).to_bytes(8) + xxhash.xxh3_64_digest(packed)
+    next_time = int.from_bytes(highest[:8]) + 1
+    return next_time.to_bytes(8) + xxhash.xxh3_64_digest(packed)
 
 
 def _date_after(head: Version | None, version: Version) -> tuple[int, int]:
@@ -166,6 +195,8 @@ def _date_after(head: Version | None, version: Version) -> tuple[int, int]:
     A small clock skew must not make the new version look older than its predecessor, so it inherits a slightly later
     date. A date far in the future is not inherited, because all writes would then share it until it is reached. An
     imported version keeps its date.
+
+    `misdated_ms` is 0 unless an earlier version has a date after this write, in which case it is the latest such date.
     """
     wall_ms = version.mtime_ms
     if head is None:
@@ -173,4 +204,6 @@ def _date_after(head: Version | None, version: Version) -> tuple[int, int]:
     is_skew = wall_ms < head.mtime_ms <= wall_ms + MAX_SKEW_MS and not version.is_imported
     latest_ms = max(head.mtime_ms, head.misdated_ms)
     is_misdated = latest_ms > wall_ms + 1000  # HTTP dates have a resolution of one second
-    return head.mtime_ms if is_skew else wall_ms, latest_ms if is_misdated else 0
+    mtime_ms = head.mtime_ms if is_skew else wall_ms
+    misdated_ms = latest_ms if is_misdated else 0
+    return mtime_ms, misdated_ms

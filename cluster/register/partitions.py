@@ -28,6 +28,10 @@ def partition_of(mask: int, row: RowKey) -> PartitionId:
 
 
 def _hash(row: RowKey) -> int:
+    """Returns the hash that selects the partition of a row. Rows that belong together hash the same bytes.
+
+    A segment follows its queue, a referrer its shared body, and any other row the object that owns it.
+    """
     if is_segment(row):
         return xxh3_64_intdigest(bucket_of(row))
     if is_shared(row) and SpacePart.REFERRERS.has(row):
@@ -36,7 +40,11 @@ def _hash(row: RowKey) -> int:
 
 
 def family_of(partition: PartitionId, coarse: int, fine: int) -> list[PartitionId]:
-    """Returns the partitions under the mask `fine` that were one with `partition` under the earlier mask `coarse`."""
+    """Returns the partitions under the mask `fine` that were one with `partition` under the earlier mask `coarse`.
+
+    A mask is the number of partitions minus one. The result includes `partition` itself, and is only that if nothing
+    was split in between.
+    """
     if coarse == fine or partition == SYSTEM:  # the system registers are never split
         return [partition]
     # A split adds high bits to the ids, so the members of a family agree in the bits that the earlier mask covers.

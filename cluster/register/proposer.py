@@ -6,6 +6,9 @@ each reply to `on_reply` and acts on the returned step, by sending the ACCEPT, b
 An operation keeps its id across attempts, and every state lists the last operations applied to it in its op ring, so a
 repeated proposal takes effect at most once (I19). An operation is reported as refused only when no earlier attempt can
 still take effect (I10).
+
+Drives are named by their indexes in the partition's Members. Every reply to every write passes through this module, so
+sets of drives are plain bitmaps, with bit i for index i, and PositionSet is used only for refusals and lone states.
 """
 
 from collections.abc import Mapping
@@ -17,6 +20,7 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import OpId, RowKey
 from cluster.base.path_sizes import FEW_PACKETS
+from cluster.layout.position_set import PositionSet
 from cluster.layout.quorum import Electorate
 from cluster.register.acceptor import ROW_DAMAGED
 from cluster.register.age_rule import OP_TTL_MS
@@ -145,7 +149,8 @@ class Proposer:
         self.ballot = BALLOT_ZERO
         self._epoch = 0
         self._electorate: Electorate  # set by `begin`
-        self._accepting: Committed | Declined | None = None  # the outcome when the ACCEPT is chosen
+        # The outcome if the current ACCEPT is chosen. It is None in the PREPARE phase.
+        self._pending_outcome: Committed | Declined | None = None
         self._promises: dict[int, Register] = {}
         self._bases: dict[Ballot, KeyState] = {}  # what each attempt applied the mutation to
         # The op ring of the last state whose history is known not to include this operation.
@@ -154,9 +159,10 @@ class Proposer:
         self._promised = 0
         self._accepted = 0
         self._refused = 0
-        self.has_met_corruption = False
-        self.wants_all = False  # a quorum has promised, but has a lone state (see lone_states)
-        self._waits_for_all = True
+        self.has_met_corruption = False  # a drive has refused because its copy is corrupt
+        # A quorum has promised, but only one drive has the row, so the caller should ask the other drives as well.
+        self.wants_all = False
+        self._waits_for_all = True  # until waiting for those drives has timed out
         self._expired = False  # a drive has refused the state by the age rule
         self._is_too_early = False  # a drive has not adopted this attempt's layout yet
         self._low = BALLOT_ZERO  # the next attempt needs a ballot above this one
@@ -176,7 +182,10 @@ class Proposer:
         return self._accepted
 
     def begin(self, ballot: Ballot, epoch: int, electorate: Electorate) -> Send:
-        """Begins an attempt under the layout of `epoch`. `ballot` must be above every ballot seen so far."""
+        """Begins an attempt under the layout of `epoch`. `ballot` must be above every ballot seen so far.
+
+        Returns the PREPARE to send. `electorate` says which drives form the quorums under that layout.
+        """
         assert ballot > self.ballot
         self.tries += 1
         self.ballot = ballot
@@ -184,7 +193,7 @@ class Proposer:
         # A promise is only valid in its own epoch, so both phases of an attempt use the same layout (I2).
         self._epoch = epoch
         self._electorate = electorate
-        self._accepting = None
+        self._pending_outcome = None
         self._promises.clear()
         self._promised = 0
         self._accepted = 0
@@ -215,7 +224,7 @@ class Proposer:
             if sent and refuses_only_revision(reply.bucket_epoch, self.operation.bucket_epoch):
                 return None  # a late answer to the PREPARE, which a quorum has passed
             return BucketFenced(sent=sent)
-        if self._accepting is None:
+        if self._pending_outcome is None:
             return self._on_promise(index, reply)
         return self._on_accepted(index, reply)
 
@@ -226,6 +235,7 @@ class Proposer:
         return self._retry()
 
     def _on_promise(self, index: int, reply: Reply) -> Step | None:
+        """Handles a promise or a refusal in the PREPARE phase. Returns None if more replies are needed."""
         if isinstance(reply, Promise):
             self._promises[index] = reply.register
             self._promised |= 1 << index
@@ -237,26 +247,35 @@ class Proposer:
         return self._on_quorum() if self.wants_all else None
 
     def _on_quorum(self) -> Step | None:
-        """Decides once a read quorum has promised, unless more drives are needed to outvote a lone state."""
+        """Decides once a read quorum has promised. Returns None if more drives must be asked first.
+
+        That is needed if only one drive has the row, because its copy may be a leftover of a purged key (see
+        cluster.register.lone_states).
+        """
         lone = find_lone_holder(self._promises)
         read = self._electorate.read
         self.wants_all = False
         if lone is not None and may_be_purged(self._promises[lone].ballot, self.ballot.hlc):
-            lone_bit = 1 << lone
-            if read.is_met(self._promised & ~lone_bit):
-                del self._promises[lone]
+            holder = PositionSet.of([lone])
+            others = PositionSet(self._promised) - holder
+            unusable = PositionSet(self._refused) | holder
+            if read.is_met(others.bitmap):
+                del self._promises[lone]  # a whole quorum lacks the row, which outvotes the copy
             elif self._low > self.ballot:
-                return self._retry()
-            elif self._waits_for_all and not read.is_lost(self._refused | lone_bit):
+                return (
+                    self._retry()
+                )  # a drive has refused this ballot, but may promise a higher one
+            elif self._waits_for_all and not read.is_lost(unusable.bitmap):
                 self.wants_all = True
                 return None
         return self._decide()
 
     def _on_accepted(self, index: int, reply: Reply) -> Step | None:
-        assert self._accepting is not None
+        """Handles a reply in the ACCEPT phase. Returns the outcome once a quorum has accepted, and None to wait."""
+        assert self._pending_outcome is not None
         if isinstance(reply, Accepted):
             self._accepted |= 1 << index
-            return self._accepting if self._electorate.have_accepted(self._accepted) else None
+            return self._pending_outcome if self._electorate.have_accepted(self._accepted) else None
         if isinstance(reply, Promise | NeedBodies):
             # A late promise is ignored. After NeedBodies, the caller sends the bodies and the drive replies again.
             return None
@@ -268,8 +287,7 @@ class Proposer:
 
     def _count_refusal(self, index: int, reply: Reply) -> bool:
         """Records a refusal, and returns whether it counts against this attempt."""
-        has_accepted = self._accepted >> index & 1
-        if has_accepted:
+        if index in PositionSet(self._accepted):
             return False  # the refusal answers a duplicate
         if isinstance(reply, Nack):
             self._low = max(self._low, reply.low)
@@ -281,9 +299,11 @@ class Proposer:
         return True
 
     def _retry(self) -> Step:
+        """Ends an attempt that cannot get its quorum. The result is Retry, unless the operation has become too old."""
         if self._expired:
             # The age rule refused this ballot, so it refuses every later one.
-            return Unknown() if self._accepted or self.tries > 1 else TooOld()
+            may_take_effect = self._accepted or self.tries > 1
+            return Unknown() if may_take_effect else TooOld()
         return Retry(self._low, self._is_too_early)
 
     def _decide(self) -> Step:
@@ -294,10 +314,11 @@ class Proposer:
         base, is_chosen = newest_register(self._promises, self._electorate)
         op = self.operation
         state = base.state
-        if op.mutation is None:
+        if op.mutation is None:  # the operation only confirms the state
             done = Committed(ballot=base.ballot, state=state, base=state, wrote=False)
             return done if is_chosen and not op.rewrite else self._propose(state, base, done)
 
+        # An earlier attempt may have taken effect, in which case the mutation must not be applied again.
         for applied in state.ring:
             if applied.op_id == op.op_id:
                 done = self._recall_outcome(applied, base)
@@ -314,6 +335,7 @@ class Proposer:
             outcome = Committed(ballot=base.ballot, state=state, base=state, wrote=False)
         else:
             return self._propose_change(base, result)
+        # There is nothing to write.
         if is_chosen and self.first_accept is None:
             return outcome
         # An earlier proposal of this or another operation may still be chosen, so it must be superseded first.
@@ -359,7 +381,11 @@ class Proposer:
         return changed
 
     def _may_have_left_ring(self, state: KeyState) -> bool:
-        """Returns whether this operation may have been applied and then dropped from the op ring of `state`."""
+        """Returns whether this operation may have been applied and then dropped from the op ring of `state`.
+
+        The ring drops entries when it is full, and when they are older than `op_ttl_ms`. In both cases, the absence of
+        the operation no longer proves that its earlier ACCEPT had no effect.
+        """
         assert self.first_accept is not None
         has_wrapped = False
         if len(state.ring) >= self._ring_kept:
@@ -372,6 +398,7 @@ class Proposer:
         return has_wrapped or self.ballot.hlc - since > self._op_ttl_ms
 
     def _extend_ring(self, old: KeyState, new: KeyState) -> tuple[Applied, ...]:
+        """Returns the op ring of `old` with this operation added, and without expired or surplus entries."""
         horizon = self.ballot.hlc - self._op_ttl_ms
         kept = tuple(applied for applied in old.ring if applied.ballot.hlc >= horizon)
         own = Applied(
@@ -386,11 +413,14 @@ class Proposer:
         outcome: Committed | Declined,
         bodies: Mapping[BodyId, bytes] | None = None,
     ) -> Send:
-        """Returns the ACCEPT for `state`. The operation ends with `outcome` if a quorum accepts it."""
+        """Returns the ACCEPT for `state`. The operation ends with `outcome` if a quorum accepts it.
+
+        `base` is the newest register of the read quorum, and `bodies` are the body rows that `state` introduces.
+        """
         # The write moves the state to the current ballot, even if it changes nothing else.
         if isinstance(outcome, Committed) and outcome.ballot != self.ballot:
             outcome = replace(outcome, ballot=self.ballot)
-        self._accepting = outcome
+        self._pending_outcome = outcome
         self._refused = 0
         if self.first_accept is None:
             self.first_accept = self.ballot
@@ -412,20 +442,23 @@ class Proposer:
 def newest_register(
     registers: Mapping[int, Register], electorate: Electorate
 ) -> tuple[Register, bool]:
-    """Returns the newest of a read quorum's registers (keyed by drive index), and whether it is known to be chosen."""
-    best = max(registers.values(), key=lambda register: register.ballot, default=BOTTOM)
-    if best.ballot == BALLOT_ZERO:
+    """Returns the newest of a read quorum's registers (keyed by drive index), and whether it is known to be chosen.
+
+    It is known to be chosen if any drive has marked it so, or if the drives that hold it form an accept quorum.
+    """
+    newest = max(registers.values(), key=lambda register: register.ballot, default=BOTTOM)
+    if newest.ballot == BALLOT_ZERO:
         # Every accept quorum includes one of these drives, so nothing was ever chosen.
         return BOTTOM, True
-    if best.state.changes:
+    if newest.state.changes:
         # Changes that any copy has dropped are in their queues already, so the copy with the fewest is enough.
-        copies = (copy for copy in registers.values() if copy.ballot == best.ballot)
-        best = min(copies, key=lambda copy: len(copy.state.changes))
+        copies = (copy for copy in registers.values() if copy.ballot == newest.ballot)
+        newest = min(copies, key=lambda copy: len(copy.state.changes))
     acceptors = 0  # bitmap of the drives whose copies count as accepts
     for index, register in registers.items():
-        if register.ballot == best.ballot:
+        if register.ballot == newest.ballot:
             if register.chosen:
-                return best, True
+                return newest, True
             if not register.is_below_floor:
                 acceptors |= 1 << index
-    return best, electorate.have_accepted(acceptors)
+    return newest, electorate.have_accepted(acceptors)

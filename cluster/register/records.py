@@ -3,6 +3,10 @@
 All classes here are frozen, array-like msgspec structs, with the same encoding on drives and on the wire
 (docs/formats/records.md). The cluster layer treats `attributes` (the S3 metadata) as opaque bytes, and only compares
 ETags for equality.
+
+A *body* is the data of one PUT or of one part. It is normally erasure-coded into shards, which a Part describes. A
+*body row* is something else: bytes that every drive stores beside the record, and that a BodyRef names. They are the
+data of a small (*inline*) object, or a part list that is too long for the record.
 """
 
 import enum
@@ -61,10 +65,10 @@ class Part(PartOutline, frozen=True):
     intro: Ballot  # ballot of the state that introduced this data
     codec: str  # identity of the code, e.g. "isa_l_rs_cauchy/8"
     reserved: int  # 0, or 0xFFFFFFFF in a reference
-    k: int
-    m: int
+    k: int  # data shards
+    m: int  # parity shards
     block: int  # bytes of a block: the unit of coding and of CRC
-    staged: int  # bitmap of the n shards that were durable at commit
+    staged: int  # the shards that were durable at the commit, as the bitmap of a PositionSet
     digest_root: bytes  # XXH3-128 over the list of stripe digests
     shared: SharedBody | None = None
 
@@ -94,7 +98,7 @@ class Tiered(_Record, frozen=True):
 
 
 class External(_Record, frozen=True):
-    """Level 4: the data of a version is only in the files of MinIO. See cluster.register.external."""
+    """Marks a version whose data is still only in the files of MinIO. See cluster.register.external."""
 
     part_sizes: tuple[int, ...] = ()  # of a multipart object
     gap: str = ""  # why the data cannot be read there, with the way out
@@ -136,20 +140,27 @@ class Version(VersionOutline, frozen=True):
 
     @property
     def foreign_id(self) -> bytes:
-        """The 16 bytes of the UUID that an imported version has kept (level 4), or none."""
+        """The 16 bytes of the UUID that an imported version has kept, or empty bytes if it has none."""
         return foreign_id_of(self.version_id)
 
     @property
     def small_part(self) -> Part | None:
-        """The version's only part if its shards are small, or else None."""
+        """The version's only part if each of its shards is one small block, or else None.
+
+        Such shards travel with the messages of the record, which saves a round trip.
+        """
         if len(self.parts) != 1:
             return None
         part = self.parts[0]
-        return part if 0 < part.size <= part.k * min(part.block, SMALL_SHARD_BYTES) else None
+        max_shard_bytes = min(part.block, SMALL_SHARD_BYTES)
+        return part if 0 < part.size <= part.k * max_shard_bytes else None
 
     @property
     def is_imported_in_place(self) -> bool:
-        """Whether it comes from MinIO's files, moved or not. Any other commit of a version sets its `op_hlc`."""
+        """Whether the version was imported from MinIO's files, even if its data has been moved since.
+
+        Such an import is the only commit of a version that leaves `op_hlc` at 0.
+        """
         return self.is_imported and not self.op_hlc
 
     @property
@@ -159,7 +170,10 @@ class Version(VersionOutline, frozen=True):
 
     @property
     def is_cold(self) -> bool:
-        """Whether the data is only on a tier. A restored version has both a copy there and parts."""
+        """Whether the data is only on a tier. A restored version is not cold, because it has parts again.
+
+        The body row of a cold version can only hold the outlines of its parts, for which `count` is 0.
+        """
         if self.tiered is None:
             return False
         return not self.parts and (self.body is None or not self.body.count)
@@ -283,12 +297,13 @@ EMPTY = KeyState()
 
 
 class Register(_Record, frozen=True):
-    """One drive's accepted state of a register. A missing row is ⊥ = (0, empty, not chosen)."""
+    """One drive's accepted state of a register. The defaults describe a row that the drive does not have."""
 
     ballot: Ballot = BALLOT_ZERO
     state: KeyState = EMPTY
-    chosen: bool = False
-    is_below_floor: bool = False  # only in replies; see Acceptor.show
+    chosen: bool = False  # the drive has learned that a quorum has accepted the state
+    # Set only in replies, if this copy must not be counted towards a quorum of accepts. See Acceptor.show.
+    is_below_floor: bool = False
 
 
 BOTTOM = Register()
@@ -312,6 +327,8 @@ def decode_state(data: bytes | memoryview) -> KeyState:
 
 
 class _Outline(_Record, frozen=True):
+    """The leading field of a KeyState. Decoding it skips everything else."""
+
     versions: tuple[VersionOutline, ...] = ()
 
 
@@ -346,7 +363,10 @@ def decode_parts(data: bytes) -> tuple[Part, ...]:
 
 
 def named_parts(state: KeyState, find_list: Callable[[BodyId], bytes | None]) -> list[Part]:
-    """Returns the parts of all versions of a state, skipping long part lists that are missing or corrupt."""
+    """Returns the parts of all versions of a state, skipping long part lists that are missing or corrupt.
+
+    `find_list` returns the body row with a given id, or None if it is missing.
+    """
     parts: list[Part] = []
     for version in state.versions:
         parts += version.parts

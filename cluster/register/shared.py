@@ -102,7 +102,7 @@ def referrer_row(body: RowKey, reference: bytes) -> RowKey:
 
 
 def split_referrer_row(row: RowKey) -> tuple[RowKey, DataId]:
-    """Returns the arguments of `referrer_row`."""
+    """Returns the row key of the shared body, and the id of the reference, that a referrer's row key contains."""
     key = object_key(row)
     return body_row(space_of(row), key[:_ID_BYTES]), DataId(key[_ID_BYTES:])
 
@@ -110,7 +110,10 @@ def split_referrer_row(row: RowKey) -> tuple[RowKey, DataId]:
 def make_reference(
     body: SharedBody, data_id: DataId, *, number: int, size: int, etag: str, attributes: bytes
 ) -> Part:
-    """Returns a part that refers to a shared body, and has no shards of its own."""
+    """Returns a part that refers to a shared body, and has no shards of its own.
+
+    `data_id` is the new id of the reference itself. The other arguments are what clients see of the part.
+    """
     return Part(
         number,
         size,

@@ -86,6 +86,7 @@ def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyS
             is_new = not base.ring  # every write leaves an entry in the op ring
             return KeyState(versions=versions) if is_new and ballot.hlc <= until_ms else None
         case CloseSpill(empty=False):
+            # An edge above all versions freezes them.
             if spilled is not None or not base.versions:
                 return None
             return replace(base, spilled=Spilled(LAST_ORDER, LAST_ORDER, ballot))
@@ -96,6 +97,7 @@ def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyS
 
 
 def _move_versions(step: MoveVersions, base: KeyState, ballot: Ballot) -> KeyState | None:
+    """Applies a step of a move to the key's record. Returns None if another node has already taken that step."""
     if base.spilled is None or base.spilled.changed != step.since:
         return None
     # A late version that has the order key of a spilled gap takes its place.
@@ -113,13 +115,16 @@ def _move_versions(step: MoveVersions, base: KeyState, ballot: Ballot) -> KeySta
 
 
 def spill_when_long(state: KeyState, ballot: Ballot) -> KeyState:
-    """Returns the state, with a move of its older versions started if the record has grown too large."""
+    """Returns the state, with a move of its older versions started if the record has grown too large.
+
+    A move is started by setting `edge` to the oldest named version that stays. Nothing is started during another move.
+    """
     spilled = state.spilled
     if len(state.versions) == 1 or (spilled is not None and spilled.move is not Move.NONE):
         return state
     kept = KEPT_VERSIONS
     if _body_bytes(state.versions) > MOST_BODY_BYTES:
-        kept = 1
+        kept = 1  # the inline data is large, so only the newest named version stays
     elif len(state.versions) <= MOST_VERSIONS:
         return state
     named = [version.order for version in state.versions if version.version_id is not None]
@@ -130,7 +135,11 @@ def spill_when_long(state: KeyState, ballot: Ballot) -> KeyState:
 
 
 def spill_late_version(state: KeyState, ballot: Ballot, joins: RowKey = _NO_ROW) -> KeyState:
-    """Returns the state, with a move started if it has late versions. `joins` is a spill register to bring back."""
+    """Returns the state, with a move started if it has late versions, whose ids belong to the spill registers.
+
+    `joins` is the spill register that must be brought back first, if there is one. Nothing is started during another
+    move.
+    """
     spilled = state.spilled
     if spilled is None or spilled.move is not Move.NONE:
         return state
@@ -141,26 +150,30 @@ def spill_late_version(state: KeyState, ballot: Ballot, joins: RowKey = _NO_ROW)
 
 
 def must_join(late: Version, spill: KeyState) -> bool:
-    """Returns whether a late version joins the versions of the newest spill register that begins below it.
+    """Returns whether a late version is stored together with those of the register `spill`, rather than in a new one.
 
-    It must if that register has a newer version. It also does if it fits, so that registers do not stay small.
+    `spill` is the newest spill register that begins below the late version. If it also has a newer version, the late
+    one must join it, because ranges may not overlap. It also joins if it fits, so that registers do not stay small.
     """
     return late.order < spill.versions[0].order or _fit_one_register((late, *spill.versions))
 
 
 def _fit_one_register(versions: Sequence[Version]) -> bool:
+    """Returns whether these versions are within the limits on the number and the body rows of one register."""
     return len(versions) <= MOST_VERSIONS and _body_bytes(versions) <= MOST_BODY_BYTES
 
 
 def _body_bytes(versions: Sequence[Version]) -> int:
+    """Returns the total size of the body rows of these versions."""
     return sum(version.body.size for version in versions if version.body is not None)
 
 
 def leaving_versions(state: KeyState) -> tuple[Version, ...]:
-    """Returns the versions that the current outward move takes from the record.
+    """Returns the versions that the current outward move takes from the record, newest first.
 
-    If late versions have overfilled a register, that is its older half, and it is never more than the oldest
-    MOST_LEAVING. The others are then late, so the next move takes them.
+    These are the named versions below `edge`. If the move only serves late versions and they do not fit into one
+    register, it takes their older half. It never takes more than the oldest MOST_LEAVING. The versions that stay behind
+    are then late, so the next move takes them.
     """
     spilled = state.spilled
     assert spilled is not None
@@ -169,7 +182,8 @@ def leaving_versions(state: KeyState) -> tuple[Version, ...]:
         for version in state.versions
         if version.version_id and version.version_id < spilled.edge
     )
-    is_overfilled = spilled.below == spilled.edge and not _fit_one_register(leaving)
+    is_for_late_versions = spilled.below == spilled.edge
+    is_overfilled = is_for_late_versions and not _fit_one_register(leaving)
     if is_overfilled:
         leaving = leaving[len(leaving) // 2 :]
     return leaving[-MOST_LEAVING:]

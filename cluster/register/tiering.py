@@ -50,7 +50,11 @@ class SetTiered(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def apply_tiered(mutation: SetTiered, base: KeyState, ballot: Ballot) -> KeyState | None:
-    """Returns the new state, or None if the mutation no longer applies."""
+    """Returns the state after the mutation is applied to `base` at `ballot`, or None if it no longer applies.
+
+    That is so if the version is gone, if the deadline has passed, or if its data has been moved since the caller read
+    it.
+    """
     old = next(
         (version for version in base.versions if version.version_ballot == mutation.version_ballot),
         None,
@@ -72,10 +76,10 @@ def apply_tiered(mutation: SetTiered, base: KeyState, ballot: Ballot) -> KeyStat
 
 
 def final_below(version: Version) -> Ballot:
-    """Returns the ballot up to which a part that the version lacks can never be proposed for it again.
+    """Returns a ballot such that a part introduced up to it, which the version lacks, will never belong to it.
 
-    Copies that a move or a restore has proposed without success may be proposed again, unless the version has been
-    changed to a cold one since they were made.
+    That is normally the version ballot, because the copies that a later move or restore has proposed without success
+    may be proposed again. They cannot once the version has become cold, so the ballot of that change applies then.
     """
     tiered = version.tiered
     return tiered.changed if tiered is not None and version.is_cold else version.version_ballot
@@ -94,7 +98,10 @@ NO_RELEASE = Release()
 def find_unreleased(
     old: KeyState, new: KeyState, release: Release, ballot: Ballot
 ) -> tuple[Version, ...]:
-    """Returns the versions of `old` whose copies `new` would drop at `ballot` without permission."""
+    """Returns the versions of `old` whose copies on a tier `new` would drop at `ballot` without a RELEASE task.
+
+    `release` names the copies that have such a task. It counts only until its deadline.
+    """
     tiered = [(version, version.tiered) for version in old.versions if version.tiered is not None]
     if not tiered:
         return ()

@@ -43,7 +43,7 @@ def version_of_text(text: str) -> bytes:
 
 
 def foreign_id_of(version_id: bytes | None) -> bytes:
-    """Returns the 16 bytes of the foreign id within a stored or an unresolved id, or none if it has no such part."""
+    """Returns the 16 bytes of the foreign id within a stored or an unresolved id, or empty bytes if it has none."""
     return version_id[ORDER_BYTES:] if version_id else b""
 
 
