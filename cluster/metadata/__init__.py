@@ -17,6 +17,9 @@ then asks those drives in one or more `rounds`, which collect the replies by cal
 `document` keeps a typed value in a system register, and `fan_out` divides a message about many rows among their drives.
 
 After QuorumError or StaleBucketError, a write has had no effect. After OutcomeUnknownError, it may have taken effect,
-or may still do so later. Timeouts are in seconds of Trio's clock. In a bitmap of drives, bit i stands for `drives[i]`
-of the Members or the Cover at hand.
+or may still do so later. Timeouts are in seconds of Trio's clock.
+
+A drive is named by its *index* in the `drives` of the Members or the Cover at hand. Quorums are checked for every reply
+of every request, so they take sets of indexes as plain bitmaps, with bit i for index i. Other code reads and builds
+those bitmaps with `PositionSet`. To *hedge* is to ask further drives because the first ones are late.
 """

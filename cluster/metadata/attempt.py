@@ -1,6 +1,8 @@
 """Runs one ballot of an operation: PREPARE, ACCEPT, and then LEARN.
 
 The reply callbacks drive the attempt, so there is no task switch between PREPARE and ACCEPT.
+
+Every write passes through here, so the drives that have promised or accepted are plain bitmaps of their indexes.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -12,6 +14,7 @@ from msgspec.structs import replace
 from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
 from cluster.drives.distance import order_by_distance
+from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import (
@@ -42,7 +45,7 @@ from cluster.register.proposer import (
 from cluster.register.records import BodyId, KeyState
 
 AttemptEnd: TypeAlias = Outcome | Retry | LayoutChanged
-_PASSING_REFUSALS = (Nack, StaleEpoch, Failed)
+_TEMPORARY_REFUSALS = (Nack, StaleEpoch, Failed)
 FetchBodies = Callable[[KeyState], Awaitable[Mapping[BodyId, bytes] | None]]
 
 
@@ -58,13 +61,14 @@ class EarlyPrepare:
         self.message = message
         self.sent_at = trio.current_time()
         self.answers: list[tuple[int, Reply]] = []
+        # The Attempt that takes over sets this, and then gets the further replies.
         self.on_reply: Callable[[int, Reply], bool] | None = None
         self.round = Round(members.drives, self._on_reply, timer)
         # Bitmaps of the drives that have given each kind of reply.
         self._promised = 0
         self._refused = 0
-        self._is_fenced = False
-        self._is_awaited = False
+        self._is_fenced = False  # a drive has refused the epoch of the bucket
+        self._is_awaited = False  # a task is in `wait_promised`
         voters = order_by_distance(members.drives, members.readers)
         nearest = members.electorate.read.needed
         self.unasked: Sequence[int] = voters[nearest:]
@@ -84,20 +88,24 @@ class EarlyPrepare:
         return not self._is_fenced and self.members.electorate.read.is_met(self._promised)
 
     def _needs_slow_drives(self) -> bool:
+        """Returns whether a quorum is still possible with the drives in service that have yet to reply."""
         return self.members.electorate.read.is_met(self._promised | self.round.expected)
 
     @property
     def _is_decided(self) -> bool:
+        """Whether the replies so far show that the PREPARE has succeeded, or that it cannot succeed."""
         read = self.members.electorate.read
         return self._is_fenced or read.is_met(self._promised) or read.is_lost(self._refused)
 
     def _ask_others(self) -> None:
+        """Sends the PREPARE to the voters beyond the nearest quorum, unless they have got it already."""
         others = self.unasked
         self.unasked = ()
         for index in others:
             self.round.ask(index, self.message)
 
     def _on_reply(self, index: int, reply: Reply) -> bool:
+        """Buffers a reply, or passes it to the Attempt that has taken over. Returns whether to stop waiting."""
         if self.on_reply is not None:
             return self.on_reply(index, reply)
         self.answers.append((index, reply))
@@ -128,6 +136,11 @@ class Attempt:
         fetch_bodies: FetchBodies,
         early: EarlyPrepare | None = None,
     ) -> None:
+        """Prepares an attempt on the register `row`.
+
+        `fetch_bodies` returns all body rows of a state, for a drive that lacks some, or None if they cannot be read.
+        With `early`, the attempt continues that PREPARE instead of sending its own.
+        """
         self._proposer = proposer
         self._members = members
         self._timer = timer
@@ -135,13 +148,15 @@ class Attempt:
         self._fetch_bodies = fetch_bodies
         self._early = early
         self._round = Round(members.drives, self._on_reply, timer) if early is None else early.round
-        self._sent: Accept | None = None
-        self._ended: AttemptEnd | None = None
-        self._need_bodies: list[int] = []  # drives that asked for body rows
-        # The bitmap of the drives that have refused, but may accept another ballot.
-        self._may_relent = 0
+        self._sent_accept: Accept | None = None
+        self._result: AttemptEnd | None = None
+        self._lacking_bodies: list[int] = []  # drives that asked for body rows
+        self._refused_for_now = (
+            NO_POSITIONS  # drives that have refused, but may accept another ballot
+        )
+        # While the PREPARE is being sent, the step that sends the ACCEPT is deferred. See `_broadcast`.
         self._is_sending = False
-        self._held_step: Step | None = None
+        self._deferred_step: Step | None = None
         self._prepare: Request
         self._unasked: Sequence[int] = ()  # voters that have not been sent the PREPARE yet
 
@@ -158,6 +173,9 @@ class Attempt:
 
         The first PREPARE goes to the nearest read quorum, and to the other voters after a refusal or `hedge_seconds`.
         With `is_patient`, slow drives get more than `round_seconds`.
+
+        After the outcome is known, the remaining drives get `straggler_seconds` to accept before hints are stored for
+        them.
         """
         members = self._members
         # If an earlier attempt sent an ACCEPT, it may have taken effect, so this attempt must not be cancelled.
@@ -177,112 +195,126 @@ class Attempt:
             self._early = None
             self._unasked = early.unasked
             self._round.hedge_at = early.sent_at + hedge_seconds
-            self._use_early(early)
+            self._adopt_early_prepare(early)
         try:
             await self._wait(round_seconds, self._needs_slow_drives if is_patient else None)
         except trio.Cancelled:
             self._round.close()  # otherwise late promises would still trigger the ACCEPT
             raise
-        assert self._ended is not None
-        if self._sent is not None and isinstance(self._ended, Committed | Declined):
-            self._send_learn(self._sent, straggler_seconds)
+        assert self._result is not None
+        if self._sent_accept is not None and isinstance(self._result, Committed | Declined):
+            self._send_learn(self._sent_accept, straggler_seconds)
         else:
             self._round.close()
-        return self._ended
+        return self._result
 
     def _needs_slow_drives(self) -> bool:
-        """Returns whether the drives that are in service can end this ballot, and another would need them as well."""
+        """Returns whether to keep waiting after the deadline, because a new attempt would need the same slow drives."""
         unable = self._members.unable()
-        able_to_relent = self._may_relent & ~unable
-        if able_to_relent or self._proposer.wants_all:
-            return False
+        if self._refused_for_now - PositionSet(unable):
+            return False  # another ballot may get by with the drives that have refused this one
+        if self._proposer.wants_all:
+            return False  # a quorum has promised, so another attempt can do without the slow drives
         return not self._members.electorate.cannot_accept(unable)
 
     async def _wait(
         self, round_seconds: float, is_worth_waiting: Callable[[], bool] | None
     ) -> None:
-        while self._ended is None:
+        """Waits for the attempt's result. Meanwhile, it handles timeouts and sends body rows to drives that ask."""
+        while self._result is None:
             if not await self._round.wait(round_seconds, is_worth_waiting):
                 self._follow(self._proposer.on_timeout())
-            elif self._need_bodies:
+            elif self._lacking_bodies:
                 self._round.reopen()
                 await self._supply_bodies()
 
     def _broadcast(self, message: Request, indexes: Iterable[int]) -> None:
-        # Local drives often reply synchronously from `submit`, so the next step is deferred until the loop ends.
+        """Sends a message to the drives with these indexes.
+
+        Local drives often reply from within `submit`, so a PREPARE may get its quorum in the middle of the loop. The
+        loop then stops, and the ACCEPT is sent after the outermost call has left it.
+        """
         is_outermost = not self._is_sending
         self._is_sending = True
         for index in indexes:
             self._round.ask(index, message)
-            if self._held_step is not None:
+            if self._deferred_step is not None:
                 break
         if is_outermost:
             self._is_sending = False
-            self._follow_held_step()
+            self._follow_deferred_step()
 
     def _ask_others(self) -> None:
+        """Sends the PREPARE to the voters that have not got it yet, unless its phase is over."""
         others = self._unasked
         self._unasked = ()
-        if others and self._sent is None and self._ended is None:
+        if others and self._sent_accept is None and self._result is None:
             self._broadcast(self._prepare, others)
 
-    def _use_early(self, early: EarlyPrepare) -> None:
+    def _adopt_early_prepare(self, early: EarlyPrepare) -> None:
+        """Takes over the round of an early PREPARE, and handles the replies that it has buffered."""
         early.on_reply = self._on_reply
         self._is_sending = True
         for index, reply in early.answers:
-            if self._on_reply(index, reply) or self._held_step is not None:
+            if self._on_reply(index, reply) or self._deferred_step is not None:
                 break
         self._is_sending = False
-        self._follow_held_step()
+        self._follow_deferred_step()
 
-    def _follow_held_step(self) -> None:
-        if self._held_step is not None:
-            step = self._held_step
-            self._held_step = None
+    def _follow_deferred_step(self) -> None:
+        """Sends the ACCEPT that had to wait for the end of a loop over drives or replies, if there is one."""
+        if self._deferred_step is not None:
+            step = self._deferred_step
+            self._deferred_step = None
             self._follow(step)
 
     def _follow(self, step: Step) -> None:
+        """Carries out a step of the proposer: sends its ACCEPT to all drives, or records the result of the attempt."""
         if isinstance(step, Send):
             assert isinstance(step.message, Accept)
-            self._sent = step.message
+            self._sent_accept = step.message
             self._round.shielded = True
             self._round.on_hedge = None
             self._broadcast(step.message, range(len(self._members.drives)))
         else:
-            self._ended = step
+            self._result = step
 
     def _on_reply(self, index: int, reply: Reply) -> bool:
         """Passes a reply to the proposer, and returns whether the waiting task has something to do."""
-        if self._ended is not None:
+        if self._result is not None:
             if isinstance(reply, Accepted):
                 self._proposer.add_late_acceptance(index)
             return True
-        if isinstance(reply, NeedBodies) and self._sent is not None:
-            self._need_bodies.append(index)
+        if isinstance(reply, NeedBodies) and self._sent_accept is not None:
+            self._lacking_bodies.append(index)
             return True
         step = self._proposer.on_reply(index, reply, to=self._proposer.ballot)
         if step is None:
-            if isinstance(reply, _PASSING_REFUSALS):
-                self._may_relent |= 1 << index
+            if isinstance(reply, _TEMPORARY_REFUSALS):
+                self._refused_for_now |= PositionSet.of([index])
             if self._unasked and (self._proposer.wants_all or not isinstance(reply, Promise)):
                 self._ask_others()
             return False
         if self._is_sending and isinstance(step, Send):
-            self._held_step = step
+            self._deferred_step = step
             return False
         self._follow(step)
-        return self._ended is not None
+        return self._result is not None
 
     async def _supply_bodies(self) -> None:
-        assert self._sent is not None
-        lacking = self._need_bodies
-        self._need_bodies = []
-        fetched = await self._fetch_bodies(self._sent.state)
+        """Sends the ACCEPT again, with all body rows, to the drives that have replied NeedBodies.
+
+        If the rows cannot be read, those drives count as failed.
+        """
+        assert self._sent_accept is not None
+        lacking = self._lacking_bodies
+        self._lacking_bodies = []
+        fetched = await self._fetch_bodies(self._sent_accept.state)
         for index in lacking:
             if fetched is None:
                 self._round.answer(index, Failed("the record's body rows cannot be read"))
             else:
-                self._round.ask(index, replace(self._sent, bodies=fetched))
+                self._round.ask(index, replace(self._sent_accept, bodies=fetched))
 
     def _send_learn(self, sent: Accept, straggler_seconds: float) -> None:
         """Tells all drives that the state is chosen, and later tells its acceptors which drives missed it.
@@ -297,14 +329,15 @@ class Attempt:
             drive.submit(chosen, ignore_reply)
 
         def send_hints() -> None:
+            """Ends the round, and names the missing drives to those that have accepted, which store hints for them."""
             self._round.close()
             accepted = self._proposer.accepted
             if accepted.bit_count() < len(drives):
-                complete = self._members.complete_positions(accepted)
-                learn = replace(chosen, acceptors=complete).routed(is_bulk=sent.is_bulk)
-                for index, drive in enumerate(drives):
-                    if accepted >> index & 1:
-                        drive.submit(learn, ignore_reply)
+                acceptors = PositionSet(accepted)
+                complete = self._members.complete_positions(acceptors)
+                learn = replace(chosen, acceptors=complete.bitmap).routed(is_bulk=sent.is_bulk)
+                for index in acceptors:
+                    drives[index].submit(learn, ignore_reply)
 
         if self._proposer.accepted.bit_count() == len(drives):
             send_hints()

@@ -22,6 +22,7 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.base.runtime import Runtime
+from cluster.layout.position_set import PositionSet
 from cluster.metadata.attempt import Attempt, EarlyPrepare
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import RoundTimer
@@ -93,7 +94,15 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
         early: EarlyPrepare | None = None,
         revise: Revise | None = None,
     ) -> Committed:
-        """Runs an operation, which cannot be cancelled after its first ACCEPT. Raises like RegisterClient.commit."""
+        """Runs an operation, which cannot be cancelled after its first ACCEPT. Raises like RegisterClient.commit.
+
+        Args:
+            members_now: Returns the register's drives under the current layout. It is called for each attempt.
+            operation: The operation.
+            read_bodies: Returns all body rows of a state, given the operation's own, for a drive that lacks some.
+            early: A PREPARE that has already been sent, and that the first attempt continues.
+            revise: Called before each attempt. It may replace the mutation.
+        """
         try:
             members = members_now()
             _require_quorum(members)
@@ -103,6 +112,7 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
             raise
         settings = self.settings
         proposer = Proposer(operation, op_ttl_ms=settings.op_ttl_ms, ring_kept=settings.ring_kept)
+        # Until then, attempts wait for slow drives, and those that lose against another writer are not counted.
         patient_until = trio.current_time() + settings.slow_seconds
         lost_races = 0
         while True:
@@ -165,16 +175,18 @@ def _require_quorum(members: Members) -> None:
 
 
 def _no_quorum(members: Members) -> QuorumError:
+    """Returns the error that says how many drives are able to accept, in the first group that has too few."""
     unable = members.unable()
     group = next(
         (group for group in members.electorate.accept if group.is_lost(unable)),
         members.electorate.accept[0],
     )
-    able = group.members & ~unable
-    return QuorumError(group.needed, able.bit_count())
+    able = PositionSet(group.members) - PositionSet(unable)
+    return QuorumError(group.needed, len(able))
 
 
 def _out_of_tries(proposer: Proposer, members: Members) -> UnavailableError:
+    """Returns the error for an operation that has used up its attempts, with the most specific cause that is known."""
     if proposer.first_accept is not None:
         return OutcomeUnknownError("no quorum accepted the write in time")
     if members.electorate.cannot_accept(members.unable()):
@@ -182,7 +194,8 @@ def _out_of_tries(proposer: Proposer, members: Members) -> UnavailableError:
     if proposer.has_met_corruption:
         return CorruptRowError()
     needed = members.electorate.read.needed
-    return QuorumError(needed, proposer.promised.bit_count(), "responded in the last attempt")
+    promised = PositionSet(proposer.promised)
+    return QuorumError(needed, len(promised), "responded in the last attempt")
 
 
 def _update_mutation(proposer: Proposer, revise: Revise) -> None:
@@ -199,7 +212,10 @@ def _update_mutation(proposer: Proposer, revise: Revise) -> None:
 
 
 def date_version(mutation: Mutation | None, op_hlc: int) -> Mutation | None:
-    """Stores the commit's start time in the version that a mutation introduces, for the age rule (I8)."""
+    """Returns the mutation with the commit's start time stored in the version that it adds, if it adds one.
+
+    The drives need that hybrid time for the age rule (I8).
+    """
     if isinstance(mutation, PutVersion | CompleteUpload):
         return replace(mutation, version=replace(mutation.version, op_hlc=op_hlc))
     return mutation
@@ -223,6 +239,7 @@ def refusal_error(refused: Refused) -> ClusterError:
 
 
 def _committed_or_error(outcome: Outcome) -> Committed:
+    """Returns the outcome of a successful operation, and raises the corresponding error for any other."""
     match outcome:
         case Committed():
             return outcome

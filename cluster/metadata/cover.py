@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.distance import order_by_distance
 from cluster.drives.drive import Drive
+from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.layout.quorum import Group
 from cluster.metadata.members import Members
 from cluster.metadata.queries import OvertakenDrives, Refusals
@@ -45,12 +46,15 @@ class Cover:
 
     @cached_property
     def _indexes(self) -> Mapping[DriveId, int]:
+        """The index in `drives` of each drive."""
         return {drive.drive_id: index for index, drive in enumerate(self.drives)}
 
     def _translate(self, members: Members, group: Group) -> Group:
         """Returns a group of one partition's drives with a bitmap that refers to the drives of the cover."""
-        named = (drive for index, drive in enumerate(members.drives) if group.members >> index & 1)
-        return Group(sum(1 << self._indexes[drive.drive_id] for drive in named), group.needed)
+        in_group = PositionSet(group.members)
+        drives = [drive for index, drive in enumerate(members.drives) if index in in_group]
+        in_cover = PositionSet.of(self._indexes[drive.drive_id] for drive in drives)
+        return Group(in_cover.bitmap, group.needed)
 
     @cached_property
     def reads(self) -> Mapping[PartitionId, Group]:
@@ -76,9 +80,8 @@ class Cover:
         voted: dict[int, list[PartitionId]] = {}
         for partition, members in self.partitions.items():
             for reader in members.readers:
-                voted.setdefault(self._indexes[members.drives[reader].drive_id], []).append(
-                    partition
-                )
+                index = self._indexes[members.drives[reader].drive_id]
+                voted.setdefault(index, []).append(partition)
         return voted
 
     def locate(self, row: RowKey) -> PartitionId:
@@ -89,7 +92,7 @@ class Cover:
         """Returns a cover in which only the drives of this bitmap may be read."""
 
         def may_be_read(drive: Drive) -> bool:
-            return bool(drives >> self._indexes[drive.drive_id] & 1)
+            return self._indexes[drive.drive_id] in PositionSet(drives)
 
         def restrict(members: Members) -> Members:
             readers = [index for index in members.readers if may_be_read(members.drives[index])]
@@ -115,6 +118,7 @@ class CoverQuery:
     def __init__(
         self, cover: Cover, ask: AskCover, timer: RoundTimer, overtaken: OvertakenDrives
     ) -> None:
+        """Prepares the query. `ask` builds its requests, and the drives in `overtaken` are asked last."""
         self.cover = cover
         self.refusals = Refusals(cover.epoch)
         self.pages: dict[int, Page] = {}
@@ -125,11 +129,14 @@ class CoverQuery:
         nearest = order_by_distance(cover.drives, list(cover.voted))
         self._unasked = list(overtaken.put_last(cover.drives, nearest))
         self._overtaken = overtaken
-        self._late = 0  # bitmap of the drives that had not replied at the time of the hedge
-        # By partition: how many replies it lacks, and how many drives it lacks if all that were asked reply.
-        self._unanswered = {partition: group.needed for partition, group in cover.reads.items()}
-        self._unasked_for = dict(self._unanswered)
-        self._pending = 0
+        self._late = NO_POSITIONS  # the drives that had not replied at the time of the hedge
+        # How many more replies each partition needs. Those that have their quorum are removed.
+        self._lacking_replies = {
+            partition: group.needed for partition, group in cover.reads.items()
+        }
+        # How many more drives must be asked for each partition, if all that have been asked reply.
+        self._lacking_requests = dict(self._lacking_replies)
+        self._pending = 0  # the number of requests without a reply
         self._round = Round(cover.drives, self._on_reply, timer)
 
     async def run(self, *, hedge_seconds: float, round_seconds: float) -> None:
@@ -139,62 +146,64 @@ class CoverQuery:
             self._round.hedge_at = trio.current_time() + hedge_seconds
             self._round.on_hedge = self._hedge
             await self._round.wait(round_seconds, self._needs_slow_drives)
-        # A hedge that is late itself says nothing against the other drives.
+        # Later queries avoid the drives that the hedge has overtaken, unless the hedge was slow as well.
         if self._late and trio.current_time() < self._round.hedge_at + hedge_seconds:
-            overtaken = self._late & self._round.expected
-            for index, drive in enumerate(self.cover.drives):
-                if overtaken >> index & 1:
-                    self._overtaken.add(drive)
+            for index in self._late & PositionSet(self._round.expected):
+                self._overtaken.add(self.cover.drives[index])
         self._round.close()
 
     @property
     def has_quorum(self) -> bool:
         """Whether a read quorum of every partition has replied."""
-        return not self._unanswered
+        return not self._lacking_replies
 
     def require_quorum(self) -> None:
         """Raises QuorumError unless a read quorum of every partition has replied."""
-        for partition, lacking in self._unanswered.items():
+        for partition, lacking in self._lacking_replies.items():
             needed = self.cover.reads[partition].needed
             raise self.refusals.explain(needed, needed - lacking)
 
     def _is_enough(self) -> bool:
+        """Returns whether the query is over: it has its quorums, must be repeated anyway, or awaits no more replies."""
         return self.refusals.is_final or self.has_quorum or not self._pending
 
     def _needs_slow_drives(self) -> bool:
-        expected = self._round.expected
+        """Returns whether every partition can still get its quorum from drives in service that have yet to reply."""
+        expected = PositionSet(self._round.expected)
         reads = self.cover.reads
         return all(
-            (reads[partition].members & expected).bit_count() >= lacking
-            for partition, lacking in self._unanswered.items()
+            len(PositionSet(reads[partition].members) & expected) >= lacking
+            for partition, lacking in self._lacking_replies.items()
         )
 
     def _hedge(self) -> None:
-        self._late = self._round.expected
+        """Notes which drives are late, and asks all other drives of the partitions that still lack a quorum."""
+        self._late = PositionSet(self._round.expected)
         self._ask_more(is_hedge=True)
 
     def _ask_more(self, *, is_hedge: bool = False) -> None:
         """Asks the nearest drives that some partition still needs. A hedge does not count on outstanding replies."""
         voted = self.cover.voted
         chosen = list[int]()
-        left = list[int]()
+        unneeded = list[int]()
         for index in self._unasked:
             if is_hedge:
-                is_needed = any(partition in self._unanswered for partition in voted[index])
+                is_needed = any(partition in self._lacking_replies for partition in voted[index])
             else:
-                is_needed = any(self._unasked_for[partition] > 0 for partition in voted[index])
+                is_needed = any(self._lacking_requests[partition] > 0 for partition in voted[index])
             if not is_needed:
-                left.append(index)
+                unneeded.append(index)
                 continue
             chosen.append(index)
             for partition in voted[index]:
-                self._unasked_for[partition] -= 1
-        self._unasked = left
+                self._lacking_requests[partition] -= 1
+        self._unasked = unneeded
         self._pending += len(chosen)  # before the first is asked, which may reply at once
         for index in chosen:
             self._round.ask(index, self._request_for(len(voted[index]), is_hedge=is_hedge))
 
     def _request_for(self, partitions: int, *, is_hedge: bool) -> Request:
+        """Returns the request for a drive that votes in this number of partitions. Equal requests are reused."""
         if (partitions, is_hedge) not in self._requests:
             request = self._ask(self.cover.epoch, partitions / len(self.cover.partitions))
             if is_hedge and isinstance(request, Scan | ScanUploads):
@@ -203,6 +212,7 @@ class CoverQuery:
         return self._requests[partitions, is_hedge]
 
     def _on_reply(self, index: int, reply: Reply) -> bool:
+        """Records the reply of drive `index`, asks others if it is a refusal, and returns whether to stop waiting."""
         if index in self.pages or index in self.counts:
             return self._is_enough()  # a duplicate
         self._pending -= 1
@@ -211,13 +221,14 @@ class CoverQuery:
         elif isinstance(reply, DriveCounts):
             self.counts[index] = reply
         else:
+            # The drive has refused, so each of its partitions needs another.
             self.refusals.add(reply)
             for partition in self.cover.voted[index]:
-                self._unasked_for[partition] += 1
+                self._lacking_requests[partition] += 1
             self._ask_more()
             return self._is_enough()
         for partition in self.cover.voted[index]:
-            lacking = self._unanswered.pop(partition, 0)
+            lacking = self._lacking_replies.pop(partition, 0)
             if lacking > 1:
-                self._unanswered[partition] = lacking - 1
+                self._lacking_replies[partition] = lacking - 1
         return self._is_enough()

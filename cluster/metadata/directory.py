@@ -31,6 +31,7 @@ class CurrentMembers:
     """The MemberDirectory of the current layout. It caches its answers until that, or the node's drives, change."""
 
     def __init__(self, layout: Callable[[], Layout], drives_of: DrivesOf) -> None:
+        """`layout` returns the current layout, and `drives_of` the drives that it names for a partition."""
         self._layout = layout
         self._drives_of = drives_of
         self._cached_for: Layout | None = None
@@ -54,7 +55,7 @@ class CurrentMembers:
             members = Members(
                 layout.epoch, drives, voters_of(layout, partition).electorate, handover=handover
             )
-        elif members.drives is not drives:
+        elif members.drives is not drives:  # the node has new objects for the same drives
             members = attrs.evolve(members, drives=drives)
         self._members[partition] = members
         return members
@@ -66,22 +67,23 @@ class CurrentMembers:
     def of_key_space(self, key_space: KeySpace, owner: RowKey | None = None) -> Cover:
         """Returns the current drives of a key space, or only those of the partition that holds the rows of `owner`."""
         layout = self._layout()
-        is_whole = owner is None and key_space is KeySpace.OBJECTS and layout.mask != 0
+        spans_partitions = owner is None and key_space is KeySpace.OBJECTS and layout.mask != 0
         first = PartitionId(key_space.value) if owner is None else partition_of(layout.mask, owner)
+        # The members of one partition show whether the cached cover is still valid.
         members = self.of_partition(first)
-        cover = self._covers.get((first, is_whole))
+        cover = self._covers.get((first, spans_partitions))
         if cover is None or cover.partitions[first] is not members:
-            ids = [partition.id for partition in layout.partitions] if is_whole else [first]
+            ids = [partition.id for partition in layout.partitions] if spans_partitions else [first]
             cover = Cover(
                 layout.mask, {partition: self.of_partition(partition) for partition in ids}
             )
-            self._covers[first, is_whole] = cover
+            self._covers[first, spans_partitions] = cover
         return cover
 
 
 @attrs.frozen
 class FixedMembers:
-    """A MemberDirectory of a given cover of the objects."""
+    """A MemberDirectory that always answers from one cover of the objects, whatever the layout becomes."""
 
     _cover: Cover
 

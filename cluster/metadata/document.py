@@ -59,6 +59,7 @@ class Document(Generic[_T]):
         await self.registers.commit(self.registers.system_ref(self.name), DeleteVersion())
 
     async def _read(self) -> tuple[_T, HeadIs]:
+        """Returns the current value, and the precondition that holds for as long as nobody writes the document."""
         stored = await self.registers.read_document(self.name)
         if stored is None:
             return self.empty, HeadIs(version_ballot=None)

@@ -11,19 +11,21 @@ from cluster.register.anti_entropy import RowAt
 def group_by_drives(
     registers: RegisterClient, rows: Sequence[RowAt], *, only_voters: bool = False
 ) -> list[tuple[list[Drive], list[RowAt]]]:
-    """Returns groups of drives, each with those of the rows that all of its drives hold. A drive is in one group.
+    """Groups the drives that hold the same selection of `rows`, and returns each group with that selection.
 
-    The drives of a group can share a message, which is then sent only once to each node.
+    Every drive is in one group. The drives of a group can share a message, which is then sent only once to each node.
+    With `only_voters`, drives that merely store a row without voting on it are left out.
     """
     drives: dict[DriveId, Drive] = {}
-    held: dict[DriveId, list[int]] = {}
-    for number, named in enumerate(rows):
-        members = registers.directory.of_row(named.row)
-        for index in members.readers if only_voters else range(len(members.drives)):
+    row_numbers: dict[DriveId, list[int]] = {}
+    for number, row_at in enumerate(rows):
+        members = registers.directory.of_row(row_at.row)
+        indexes = members.readers if only_voters else range(len(members.drives))
+        for index in indexes:
             drive = members.drives[index]
             drives[drive.drive_id] = drive
-            held.setdefault(drive.drive_id, []).append(number)
+            row_numbers.setdefault(drive.drive_id, []).append(number)
     groups: dict[tuple[int, ...], list[Drive]] = {}
-    for drive_id, numbers in held.items():
+    for drive_id, numbers in row_numbers.items():
         groups.setdefault(tuple(numbers), []).append(drives[drive_id])
     return [(group, [rows[number] for number in numbers]) for numbers, group in groups.items()]

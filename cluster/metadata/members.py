@@ -8,6 +8,7 @@ import attrs
 from cluster.base.errors import StorageFullError
 from cluster.base.ids import PartitionId
 from cluster.drives.drive import FULL, VOTING, Drive, DriveState
+from cluster.layout.position_set import PositionSet
 from cluster.layout.quorum import Electorate
 
 # Returns the drives of a partition, or of the system registers, in the order of `Voters.refs`.
@@ -32,29 +33,32 @@ class Members:
     handover: int | None = None  # the position that the last drive shares in a handover
 
     @readers.default
-    def _count_readers(self) -> Sequence[int]:
-        members = self.electorate.read.members
-        return [index for index in range(len(self.drives)) if members >> index & 1]
+    def _find_readers(self) -> Sequence[int]:
+        voters = PositionSet(self.electorate.read.members)
+        return [index for index in range(len(self.drives)) if index in voters]
 
     def unable(self) -> int:
         """Returns the bitmap of the drives that are known to be unable to vote now."""
         return self._bitmap(_UNABLE)
 
-    def complete_positions(self, accepted: int) -> int:
-        """Returns the bitmap of the positions that have a state, given that of the drives that have accepted it.
+    def complete_positions(self, accepted: PositionSet) -> PositionSet:
+        """Returns the positions that need no hint for a state, given the indexes of the drives that have accepted it.
 
         In a handover, two drives share a position. It counts only if the last drive has accepted the state as well.
         """
         if self.handover is None:
             return accepted
-        has_last_accepted = accepted >> (len(self.drives) - 1)
-        if has_last_accepted:
+        last_index = len(self.drives) - 1
+        if last_index in accepted:
             return accepted
-        return accepted & ~(1 << self.handover)
+        return accepted - PositionSet.of([self.handover])
 
     @property
     def takes_bodies(self) -> bool:
-        """Whether the drives have enough free space for inline objects."""
+        """Whether the drives have enough free space for inline objects.
+
+        They do if an accept quorum is not full, and no drive is so full that it lacks space even for records.
+        """
         full = self._bitmap(FULL)
         if not full:
             return True
@@ -69,7 +73,7 @@ class Members:
     def require_free_space(self) -> None:
         """Raises StorageFullError unless the drives have enough free space for new records."""
         if not self.takes_records:
-            count = self._bitmap(_OUT_OF_SPACE).bit_count()
+            count = len(PositionSet(self._bitmap(_OUT_OF_SPACE)))
             raise StorageFullError(
                 f"{count} of {len(self.drives)} drives are nearly out of space even for metadata"
             )
@@ -78,4 +82,5 @@ class Members:
         """Returns the bitmap of the drives that are in one of these states."""
         if states.isdisjoint(map(_STATE, self.drives)):
             return 0  # fast path: every write calls this several times
-        return sum(1 << index for index, drive in enumerate(self.drives) if drive.state in states)
+        indexes = [index for index, drive in enumerate(self.drives) if drive.state in states]
+        return PositionSet.of(indexes).bitmap

@@ -11,6 +11,7 @@ from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import DriveId
 from cluster.drives.distance import SmoothedLatency, order_by_distance, order_by_node
 from cluster.drives.drive import Drive
+from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.acceptor import ROW_DAMAGED
@@ -28,8 +29,10 @@ from cluster.register.messages import (
 from cluster.register.proposer import newest_register
 from cluster.register.records import Register
 
-_SHARD_PATIENCE_SECONDS = 0.5
-_AVOID_SECONDS = 2.0
+_SHARD_PATIENCE_SECONDS = (
+    0.5  # how long after the hedge a query still waits for replies with shards
+)
+_AVOID_SECONDS = 2.0  # how long an overtaken drive is asked last
 _QUEUEING_SECONDS = 0.02  # if even the first reply usually takes so long, the disks limit the reads
 _HEDGE_FACTOR = 6  # a hedge waits for this multiple of the usual time to the first reply
 _MAX_HEDGE_SECONDS = 2.0
@@ -46,7 +49,7 @@ class Refusals:
     is_corrupt: bool = False  # a drive has lost the row, or has a corrupt copy
 
     def add(self, reply: Reply) -> None:
-        """Takes note of a reply that is no answer."""
+        """Records a reply that is not an answer to the query."""
         self.is_fenced |= isinstance(reply, StaleBucket)
         self.is_corrupt |= reply == ROW_DAMAGED
         if isinstance(reply, StaleEpoch):
@@ -61,7 +64,7 @@ class Refusals:
 
     @property
     def is_final(self) -> bool:
-        """Whether it is of no use to wait for further replies."""
+        """Whether waiting is useless, because the query must be repeated or given up whatever the others reply."""
         return self.is_fenced or bool(self.newer_epoch)
 
 
@@ -99,19 +102,29 @@ class QuorumQuery:
         beside: Request | None = None,
         shards: int = 0,
     ) -> None:
-        """Prepares the query. The nearest drive gets `request`, and the rest of its quorum the smaller `beside`.
+        """Prepares the query.
 
-        `shards` is the number of drives whose shards a small body needs. That many are asked, but those beyond the
-        quorum are awaited only if the replies carry shards.
+        While lookups queue at the disks, keys are spread over all drives that are equally near, no drive beyond the
+        quorum is asked in advance, and the hedge is later.
 
-        While `first_reply` shows that lookups queue at the disks, keys are spread over all drives that are equally
-        near, no drive is asked in case it is needed, and the hedge is later. One slow drive does not affect that time.
+        Args:
+            members: The drives of the row's partition.
+            request: The request for the nearest drive, and for those that are asked after a failure or a delay.
+            timer: Enforces the deadlines.
+            overtaken: The drives to ask last. The query adds those that lose against its hedge.
+            first_reply: The average time to the first reply of a query, which shows whether lookups queue at the disks.
+                One slow drive does not affect it. The query adds its own time.
+            clock: Tells whether a state that only one drive has is old enough to have been purged.
+            beside: A request with a smaller reply, for the other drives that are asked at first.
+            shards: The number of drives whose shards a small object needs, or 0. That many are asked, but those beyond
+                the quorum are awaited only if the replies carry shards.
         """
         self._request = request
         self._beside = beside or request
         self.members = members
         self._clock = clock
-        self.has_lone_state = False  # see lone_states; `find_newest` sets it
+        # Set by `find_newest` if only one drive has the row, and too few have replied to outvote it.
+        self.has_lone_state = False
         self.needed = members.electorate.read.needed
         self._wanted_with_shards = max(self.needed, shards)
         self._wanted = self._wanted_with_shards  # how many answers the query waits for
@@ -120,6 +133,7 @@ class QuorumQuery:
         order = order_by_node if shards else order_by_distance
         readers = members.readers
         if first_reply.seconds > _QUEUEING_SECONDS:
+            # Rotating the drives by the hash of the key spreads the load, and keeps each key on the same drives.
             first = crc32c.crc32c(request.row) % len(readers)
             self._wanted = self.needed
             readers = [*readers[first:], *readers[:first]]
@@ -131,9 +145,9 @@ class QuorumQuery:
         self._pending = 0
         self._answered = 0
         self._unasked = len(readers)
-        self._wants_chosen = False
+        self._wants_chosen = False  # see `_wait_for_chosen`
         self._round = Round(members.drives, self._on_reply, timer)
-        self.values: dict[int, Value] = {}
+        self.values: dict[int, Value] = {}  # the answers, by index of the drive
         self.has_bodies = False  # whether any of them has inline data
         self.refusals = Refusals(members.epoch)
 
@@ -149,21 +163,26 @@ class QuorumQuery:
             while self._answered + self._pending < self._wanted and self._unasked:
                 self._ask_next(self._beside)
         if not self._round.done and not self._is_enough():
-            usual = min(
+            adaptive_seconds = min(
                 _HEDGE_FACTOR * self._first_reply.seconds, _MAX_HEDGE_SECONDS, round_seconds / 2
             )
-            self._round.hedge_at = self._begun + max(hedge_seconds, usual)
+            self._round.hedge_at = self._begun + max(hedge_seconds, adaptive_seconds)
             self._round.on_hedge = self._hedge
             await self._round.wait(round_seconds, self._needs_slow_drives)
         if ask_all and self.has_quorum:
             await self._wait_for_chosen(hedge_seconds, round_seconds)
         self._round.close()
+        # Later queries avoid the drives that the hedge has overtaken.
         for index in self._asked_before_hedge:
             if index not in self.values:
                 self._overtaken.add(self.members.drives[index])
 
     async def _wait_for_chosen(self, least_seconds: float, most_seconds: float) -> None:
-        """Gives the other drives as much time again as the quorum has taken, or `most_seconds` for a lone state."""
+        """Waits for the drives beyond the quorum, until the replies show that the newest state is chosen.
+
+        They get as much time again as the quorum has taken, and at least `least_seconds`. If they are needed to outvote
+        a lone state, they get `most_seconds`.
+        """
         self._wants_chosen = True
         if not self._is_enough():
             self._round.reopen()
@@ -173,7 +192,11 @@ class QuorumQuery:
             await self._round.wait(seconds)
 
     def find_newest(self) -> tuple[Register, bool]:
-        """Returns the newest state among the replies, and whether they show that it is chosen."""
+        """Returns the newest state among the replies, and whether they show that it is chosen.
+
+        An old state that only one drive has is ignored if enough others lack the row (see
+        cluster.register.lone_states).
+        """
         registers = {index: value.register for index, value in self.values.items()}
         lone = find_lone_holder(registers)
         self.has_lone_state = False
@@ -190,9 +213,12 @@ class QuorumQuery:
         return len(self.values) >= self.needed
 
     def _needs_slow_drives(self) -> bool:
-        return 0 < self.needed - len(self.values) <= self._round.expected.bit_count()
+        """Returns whether the quorum is incomplete, but drives in service that have yet to reply can complete it."""
+        lacking = self.needed - len(self.values)
+        return 0 < lacking <= len(PositionSet(self._round.expected))
 
     def _is_enough(self) -> bool:
+        """Returns whether the query can stop waiting, because it has what it wants or cannot get more."""
         if self.refusals.is_final:
             return True
         if self._wants_chosen:
@@ -203,13 +229,18 @@ class QuorumQuery:
         return self._answered >= self._wanted or (not self._unasked and not self._pending)
 
     def _ask_next(self, request: Request) -> None:
+        """Sends a request to the nearest drive that has not been asked. There must be one."""
         index = self._readers[-self._unasked]
         self._unasked -= 1
         self._pending += 1
         self._round.ask(index, request)
 
     def _hedge(self) -> None:
-        """Asks the other drives. If that does not help soon, the query ends as soon as it has its quorum."""
+        """Asks all remaining drives because replies are late, and schedules a second call.
+
+        Once every drive has been asked, it gives up on the shards instead, so that the query ends as soon as it has its
+        quorum.
+        """
         if self._unasked:
             self._asked_before_hedge = self._readers[: -self._unasked]
             self._round.hedge_at = trio.current_time() + _SHARD_PATIENCE_SECONDS
@@ -221,17 +252,19 @@ class QuorumQuery:
             self._round.expire()
 
     def _ask_rest(self) -> None:
+        """Sends the request to all drives that have not been asked."""
         while self._unasked:
             self._ask_next(self._request)
 
     def _on_reply(self, index: int, reply: Reply) -> bool:
+        """Records the reply of drive `index`, asks another after a refusal, and returns whether to stop waiting."""
         self._pending -= 1
         if isinstance(reply, Value):
             self.values[index] = reply
             self._answered += 1
             if reply.bodies:
                 self.has_bodies = True
-            if not reply.shards:
+            if not reply.shards:  # the object is not small, so a read quorum is enough
                 self._wanted = self.needed
             if self._answered == 1:
                 self._on_first_value(reply)
@@ -242,7 +275,8 @@ class QuorumQuery:
         return self._is_enough()
 
     def _on_first_value(self, value: Value) -> None:
-        # The average takes 0 for the lack of a sample.
+        """Records how long the first answer took. If it has shards, asks enough drives to decode the object."""
+        # The average treats 0 as the lack of a sample, so a microsecond is added.
         self._first_reply.add(min(trio.current_time() - self._begun, _MAX_HEDGE_SECONDS) + 1e-6)
         if value.shards and self._unasked and self._wanted < self._wanted_with_shards:
             self._wanted = self._wanted_with_shards
@@ -257,15 +291,16 @@ class BodySearch:
         self,
         members: Members,
         request: ReadBody,
-        is_whole: Callable[[bytes], bool],
+        is_intact: Callable[[bytes], bool],
         timer: RoundTimer,
     ) -> None:
+        """Prepares the search. `is_intact` checks the bytes that a drive returns against their digest."""
         self._request = request
-        self._is_whole = is_whole
+        self._is_intact = is_intact
         self._order = iter(order_by_distance(members.drives, range(len(members.drives))))
         self._pending = 0
         self._read_quorum = members.electorate.read
-        self._lacking = 0  # bitmap of the drives that do not have the body
+        self._lacking = NO_POSITIONS  # the drives that do not have the body
         self._hedge_seconds = 0.0
         self._round = Round(members.drives, self._on_reply, timer)
         self.data: bytes | None = None
@@ -282,32 +317,36 @@ class BodySearch:
 
     def _needs_slow_drives(self) -> bool:
         """Returns False once a read quorum lacks the body, which has then most likely been replaced."""
-        return bool(self._round.expected) and not self._read_quorum.is_met(self._lacking)
+        return bool(self._round.expected) and not self._read_quorum.is_met(self._lacking.bitmap)
 
     def _ask_next(self) -> None:
+        """Asks the nearest drive that has not been asked, if there is one."""
         index = next(self._order, None)
         if index is not None:
             self._pending += 1
             self._round.ask(index, self._request)
 
     def _hedge_later(self) -> None:
+        """Has the timer call `_hedge` after the current delay."""
         self._round.hedge_at = trio.current_time() + self._hedge_seconds
         self._round.on_hedge = self._hedge
 
     def _hedge(self) -> None:
+        """Asks one more drive because the replies are late, and doubles the delay until the next one."""
         self._ask_next()
         self._hedge_seconds *= 2  # if several drives are late, more copies would only fill the link
         self._hedge_later()
 
     def _on_reply(self, index: int, reply: Reply) -> bool:
+        """Keeps an intact copy, or else asks the next drive. Returns whether the search is over."""
         self._pending -= 1
         if isinstance(reply, Body) and reply.data is not None:
-            if self._is_whole(reply.data):
+            if self._is_intact(reply.data):
                 self.data = reply.data
                 return True
             self.is_corrupt = True
         elif isinstance(reply, Body):
-            self._lacking |= 1 << index
+            self._lacking |= PositionSet.of([index])
         self._ask_next()
         return self.data is not None or not self._pending
 
@@ -330,7 +369,7 @@ async def ask_each(
         return not missing
 
     def are_most_slow() -> bool:
-        return 2 * asking.expected.bit_count() > len(questions)
+        return 2 * len(PositionSet(asking.expected)) > len(questions)
 
     asking = Round([drive for drive, _ in questions], on_reply, timer)
     for index, (_, request) in enumerate(questions):

@@ -83,7 +83,10 @@ class RegisterRef(msgspec.Struct, frozen=True):
     bucket_epoch: int = 0
 
     def validated(self) -> "RegisterRef":
-        """Returns the address for the rest of a request, once a quorum has validated its cached bucket record."""
+        """Returns the address for the rest of a request, once a quorum has validated its cached bucket record.
+
+        Later changes of the bucket's settings then no longer interrupt the request (see cluster.register.eras).
+        """
         return RegisterRef(self.row, any_revision(self.bucket_epoch))
 
 
@@ -98,12 +101,14 @@ class Reading(msgspec.Struct, frozen=True):
 
 
 class _Newest(msgspec.Struct, frozen=True):
+    """The result of one quorum query: the query with its replies, and the newest state among them."""
+
     query: QuorumQuery
     register: Register
     is_chosen: bool  # according to the replies
 
     def reading_of(self, chosen: Register) -> Reading:
-        """Returns a chosen state with those of its data that the replies have brought."""
+        """Returns a chosen state, with the inline data or the shards that replies with the same state have brought."""
         shards: dict[int, bytes] = {}
         for value in self.query.values.values():
             if value.register.ballot == chosen.ballot or value.register.state == chosen.state:
@@ -211,6 +216,9 @@ class RegisterClient:
         """Reads a register from all drives while it is being written (ADR 105).
 
         A confirmation would preempt the writers, so it is kept for a write that has stopped making progress.
+
+        The register is read again for as long as each read shows a new ballot. It is confirmed once a ballot repeats,
+        or after _MAX_REREADS reads.
         """
         seen: set[Ballot] = set()
         while True:
@@ -226,6 +234,11 @@ class RegisterClient:
     async def _read_newest(
         self, ref: RegisterRef, *, bodies: bool, shards: bool, ask_all: bool
     ) -> _Newest:
+        """Queries a read quorum, and returns the newest state that it has, which may not be chosen.
+
+        The query is repeated if the drives have another layout. With `ask_all`, every voter is asked. The other
+        arguments and the errors are those of `read`.
+        """
         settings = self._settings
         tried = 0
         while True:
@@ -302,7 +315,10 @@ class RegisterClient:
                 return query
 
     async def _prepare_retry(self, query: QuorumQuery | CoverQuery, tried: int) -> bool:
-        """Fetches a newer layout, or waits for drives to adopt this one, and returns whether to repeat the query."""
+        """Fetches a newer layout, or waits for drives to adopt this one, and returns whether to repeat the query.
+
+        `tried` is the number of queries so far. Raises StaleBucketError if a drive has refused the epoch of the bucket.
+        """
         refusals = query.refusals
         if refusals.is_fenced:
             raise StaleBucketError
@@ -400,6 +416,7 @@ class RegisterClient:
         finally:
             if has_lock:
                 locks.release(row)
+        # The mutation would drop copies on a tier. Their deletion is queued first, and then the commit starts again.
         release = await self._release(ref, dropped)
         return await self.commit(
             ref,
@@ -413,7 +430,7 @@ class RegisterClient:
         )
 
     async def _release(self, ref: RegisterRef, versions: Sequence[Version]) -> Release:
-        """Queues the deletion of the copies of these versions, and returns the permission to drop them (I25)."""
+        """Stores a RELEASE task for each version's copy on a tier, and returns the permission to drop those (I25)."""
         now_ms = self.clock.tick().hlc
         until_ms = now_ms + self.op_ttl_ms
         owner = owner_row(ref.row)
@@ -448,6 +465,7 @@ class RegisterClient:
 
         Returns None if another writer on this node is using the register, because the PREPARE would only preempt it.
         """
+        # The lock is only tested. `commit` takes it later.
         if not self._locks.try_acquire(ref.row):
             return None
         self._locks.release(ref.row)
@@ -498,6 +516,7 @@ class RegisterClient:
         early: EarlyPrepare | None = None,
         revise: Revise | None = None,
     ) -> Committed:
+        """Runs an operation until its outcome is known, and records its duration. It takes no write lock."""
         members_now = partial(self.members_for, ref)
         read_bodies = partial(self.read_bodies, ref)
         begun = trio.current_time()
@@ -530,6 +549,7 @@ class RegisterClient:
         bodies: Mapping[BodyId, bytes] | None = None,
         op_id: OpId | None = None,
     ) -> Operation:
+        """Returns an operation that begins at the current hybrid time. It gets a random id unless `op_id` is given."""
         op_hlc = self.clock.tick().hlc
         return Operation(
             row=ref.row,
@@ -598,7 +618,10 @@ class RegisterClient:
         attributes: bytes = b"",
         expect: tuple[Precondition, ...] = (),
     ) -> Committed:
-        """Replaces the only version of a register by one with the body row `data`. Raises the errors of `commit`."""
+        """Replaces the only version of a register by one with the body row `data`. Raises the errors of `commit`.
+
+        `size` and `attributes` are stored in the version. The size need not be the length of `data`.
+        """
         body = BodyRef(
             id=BodyId(self._runtime.rng.randbytes(16)),
             size=len(data),

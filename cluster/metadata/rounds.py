@@ -16,6 +16,7 @@ from functools import partial
 import trio
 
 from cluster.drives.drive import ANSWERING, Drive
+from cluster.layout.position_set import PositionSet
 from cluster.register.messages import Reply, Request, Withdraw
 
 TICK_SECONDS = 0.02  # minimum interval between two checks of all rounds
@@ -41,9 +42,9 @@ class Round:
         "_is_late",
         "_is_worth_waiting",
         "_on_reply",
-        "_open",
         "_task",
         "_timer",
+        "_unanswered",
         "deadline",
         "hedge_at",
         "on_hedge",
@@ -57,7 +58,8 @@ class Round:
         self._done = False
         self._is_late = False
         self._task: trio.lowlevel.Task | None = None
-        self._open: dict[int, Withdraw | None] = {}  # by the drives that have yet to reply
+        # For each drive that has yet to reply, the function that withdraws its request, if it is a read.
+        self._unanswered: dict[int, Withdraw | None] = {}
         self._is_worth_waiting: Callable[[], bool] | None = None
         self._begun = 0.0
         self.deadline = 0.0
@@ -68,20 +70,21 @@ class Round:
 
     def ask(self, index: int, request: Request) -> None:
         """Submits a request to drive `index`."""
-        self._open[index] = None
+        self._unanswered[index] = None
         withdraw = self._drives[index].submit(request, partial(self.answer, index))
-        if withdraw is not None and index in self._open:
-            self._open[index] = withdraw
+        if withdraw is not None and index in self._unanswered:  # it may have replied already
+            self._unanswered[index] = withdraw
 
     def answer(self, index: int, reply: Reply) -> None:
         """Handles the reply of drive `index`. Callers may also use it to inject a reply on a drive's behalf."""
         if self._on_reply is None:
             return
-        self._open.pop(index, None)
+        self._unanswered.pop(index, None)
         if self._on_reply(index, reply) and not self._done:
             self._finish()
 
     def _finish(self) -> None:
+        """Marks the round as done, and wakes the waiting task if there is one."""
         self._done = True
         if self._task is not None:
             task = self._task
@@ -96,7 +99,8 @@ class Round:
     @property
     def expected(self) -> int:
         """The bitmap of the drives that have yet to reply, and that are in service on a node that is up."""
-        return sum(1 << index for index in self._open if self._drives[index].state in ANSWERING)
+        indexes = [index for index in self._unanswered if self._drives[index].state in ANSWERING]
+        return PositionSet.of(indexes).bitmap
 
     @property
     def due(self) -> float:
@@ -111,8 +115,8 @@ class Round:
         """Ignores further replies, withdraws unanswered reads, and breaks the reference cycle with the callbacks."""
         self._on_reply = None
         self.on_hedge = None
-        while self._open:
-            _, withdraw = self._open.popitem()
+        while self._unanswered:
+            _, withdraw = self._unanswered.popitem()
             if withdraw is not None:
                 withdraw()
 
@@ -174,9 +178,9 @@ class RoundTimer:
         """`slow_seconds` is the longest that a round waits in all if it needs slow drives that are in service."""
         self.slow_seconds = slow_seconds
         self._rounds: dict[Round, None] = {}
-        self._calls: deque[tuple[float, Callable[[], None]]] = deque()
+        self._calls: deque[tuple[float, Callable[[], None]]] = deque()  # with their due times
         self._slack = 0.0  # seconds by which callbacks may be late
-        self._sleep = trio.CancelScope()
+        self._sleep = trio.CancelScope()  # its deadline wakes the task
         self._checked_at = -math.inf
         self._due = math.inf  # the earliest time at which a round or a callback is due
         self._is_stopped = False
@@ -201,6 +205,7 @@ class RoundTimer:
         self._wake_by(due + self._slack)
 
     def _wake_by(self, due: float) -> None:
+        """Makes the timer's task wake at the Trio time `due`, but no sooner than TICK_SECONDS after its last check."""
         if due < self._due:
             self._due = due
             self._sleep.deadline = max(due, self._checked_at + TICK_SECONDS)
@@ -222,6 +227,7 @@ class RoundTimer:
                 waiting.expire()
 
     def _check(self, now: float) -> None:
+        """Runs the callbacks and hedges that are due, expires overdue rounds, and schedules the next check."""
         self._sleep = trio.CancelScope()
         self._checked_at = now
         self._due = math.inf

@@ -29,6 +29,7 @@ from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import BucketId, RowKey
 from cluster.base.supervision import run_together
 from cluster.layout.partitions import KeySpace
+from cluster.layout.position_set import PositionSet
 from cluster.metadata.cover import AskCover, CoverQuery
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.register.holdings import TAG_SHIFT
@@ -54,7 +55,7 @@ _RESOLVED_AT_ONCE = 64
 _SHORTEST_PAGE = 10
 _SLICE_ROWS = 64  # to request at least, after the drives have cut a page short
 _FIRST_UPLOADS = 4  # rows in the first page of a scan of the uploads below a prefix
-_FLAGS = (1 << TAG_SHIFT) - 1
+_FLAGS_WITHOUT_TAG = (1 << TAG_SHIFT) - 1
 
 
 class ScannedRow(msgspec.Struct, frozen=True, gc=False):
@@ -84,7 +85,10 @@ class Span(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_page_due(entries: int, deadline: float) -> bool:
-    """Returns whether a page with so many entries should end, because the Trio time `deadline` has passed."""
+    """Returns whether a page with so many entries should end, because the Trio time `deadline` has passed.
+
+    A listing returns a short page rather than let its client time out, but never one of very few entries.
+    """
     return entries > _SHORTEST_PAGE and trio.current_time() >= deadline
 
 
@@ -118,7 +122,7 @@ class Scanner:
         while cursor is not None and len(page) < limit and not self._is_due(page):
             if span.stop is not None and cursor >= span.stop:
                 return page, None
-            ask = partial(_scan, span, cursor, min(_PAGE_ROWS, wanted), skip)
+            ask = partial(_make_scan, span, cursor, min(_PAGE_ROWS, wanted), skip)
             query = await self._query_unless_lost(span, ask, page)
             if query is None:
                 break
@@ -133,7 +137,7 @@ class Scanner:
             cursor, merged_rows = _complete_rows(query)
             if skip is Skip.NOTHING:
                 merged_rows = _doubt_lone_rows(merged_rows, self._registers.clock.tick().hlc)
-                if all(merged.is_on_all for merged in merged_rows):
+                if all(merged.is_on_all for merged in merged_rows):  # the drives agree again
                     skip = skip_dead
             resolved = await self._resolve_rows(span, merged_rows, only_live=only_live)
             stopped_at = _add_resolved_rows(page, merged_rows, resolved, limit, skip)
@@ -171,7 +175,7 @@ class Scanner:
         cursor: RowKey | None = span.start
         wanted = min(limit, _FIRST_UPLOADS) if prefix else limit
         while cursor is not None and len(page) < limit:
-            ask = partial(_scan_uploads, bucket, bucket_epoch, cursor, wanted)
+            ask = partial(_make_upload_scan, bucket, bucket_epoch, cursor, wanted)
             cursor, merged_rows = _complete_rows(await self._query(span, ask))
             wanted = min(limit, 4 * wanted)
             if cursor is not None and cursor >= stop:
@@ -193,6 +197,7 @@ class Scanner:
         return is_page_due(len(page), self._deadline)
 
     async def _query(self, span: Span, ask: AskCover) -> CoverQuery:
+        """Asks enough drives for a page of the span. The time that this takes sets the delay of the next hedge."""
         begun = trio.current_time()
         query = await self._registers.query_key_space(
             key_space_of(span.start), ask, span.owner, usual_seconds=self._query_seconds
@@ -203,7 +208,11 @@ class Scanner:
     async def _query_unless_lost(
         self, span: Span, ask: AskCover, page: Sequence[ScannedRow]
     ) -> CoverQuery | None:
-        """Returns None if a page that may be short has reached a lost range, so that only the next page fails."""
+        """Like `_query`, but returns None instead of raising CorruptRowError if `page` can be returned as it is.
+
+        It can if it has rows, and the scanner has a deadline and may therefore return short pages. The client then gets
+        the rows before the lost range, and only its request for the next page fails.
+        """
         try:
             return await self._query(span, ask)
         except CorruptRowError:
@@ -214,12 +223,13 @@ class Scanner:
     async def _resolve_rows(
         self, span: Span, merged_rows: Sequence["_MergedRow"], *, only_live: bool
     ) -> Sequence[ScannedRow | None]:
-        """Resolves the rows of a page, running the quorum reads that some of them need concurrently.
+        """Returns what the listing shows for each merged row, in the same order, with None for a row that it omits.
 
-        After a crash, most of a page may need one, because a crash loses the chosen flags of the last second.
+        A row that is not known to be chosen needs a quorum read, and a doubtful common prefix needs a search. These run
+        concurrently, because a crash loses the chosen flags of the last second, and most of a page may then need one.
         """
         resolved: list[ScannedRow | None] = [None] * len(merged_rows)
-        unknown: list[int] = []
+        needing_reads: list[int] = []
         resolved_until = b""  # drives with other partitions have other witnesses of a prefix
         for index, merged in enumerate(merged_rows):
             if merged.rolled_up:
@@ -231,8 +241,8 @@ class Scanner:
             elif merged.rolled_up and merged.is_agreed and merged.newest.live:
                 resolved[index] = _common_prefix(span, merged.row)
             else:
-                unknown.append(index)
-        pending = iter(unknown)
+                needing_reads.append(index)
+        pending = iter(needing_reads)
 
         async def resolve() -> None:
             for index in pending:
@@ -242,8 +252,8 @@ class Scanner:
                 else:
                     resolved[index] = await self._read_row(span, merged, only_live=only_live)
 
-        if unknown:
-            workers = [resolve] * min(len(unknown), _RESOLVED_AT_ONCE)
+        if needing_reads:
+            workers = [resolve] * min(len(needing_reads), _RESOLVED_AT_ONCE)
             await run_together(*workers)
         return resolved
 
@@ -256,7 +266,7 @@ class Scanner:
             state = (await self._registers.read(RegisterRef(row, span.bucket_epoch))).state
         except QuorumError as error:
             if merged.newest.ballot is not None:
-                raise
+                raise  # an intact copy exists, so corruption is not known to be the cause
             if span.skips_corrupt:
                 self.skipped.add(row)
                 return None
@@ -265,7 +275,7 @@ class Scanner:
         return None if is_hidden else ScannedRow(row, encode_state(state))
 
     async def _resolve_prefix(self, span: Span, merged: "_MergedRow") -> ScannedRow | None:
-        """Searches a common prefix for a live row."""
+        """Returns the common prefix of the witness `merged` if any row below it is live, and otherwise None."""
         prefix = _common_prefix(span, merged.row)
         inside = Span(
             start=max(prefix.row, span.start),
@@ -276,7 +286,10 @@ class Scanner:
         return prefix if live else None
 
 
-def _scan(span: Span, start: RowKey, limit: int, skip: Skip, epoch: int, fraction: float) -> Scan:
+def _make_scan(
+    span: Span, start: RowKey, limit: int, skip: Skip, epoch: int, fraction: float
+) -> Scan:
+    """Builds the request for one drive, which votes on `fraction` of the rows, so that all return `limit` in total."""
     # Every drive may have a witness of every common prefix.
     rows = limit if span.delimiter else _share_of(limit, fraction)
     return Scan(
@@ -292,7 +305,7 @@ def _scan(span: Span, start: RowKey, limit: int, skip: Skip, epoch: int, fractio
     )
 
 
-def _scan_uploads(
+def _make_upload_scan(
     bucket: BucketId,
     bucket_epoch: int,
     start: RowKey,
@@ -300,6 +313,7 @@ def _scan_uploads(
     epoch: int,
     fraction: float,
 ) -> ScanUploads:
+    """Like `_make_scan`, for the rows that have open uploads."""
     return ScanUploads(
         bucket=bucket,
         start=start,
@@ -311,7 +325,10 @@ def _scan_uploads(
 
 
 def _share_of(limit: int, fraction: float) -> int:
-    """Returns how many of `limit` rows to expect in a fraction of the hashes, plus four standard deviations."""
+    """Returns how many rows to request from a drive that has `fraction` of all rows, if `limit` are wanted in total.
+
+    That is the expected number plus four standard deviations, so that the drive's page rarely ends before the others.
+    """
     mean = limit * fraction
     return min(limit, math.ceil(mean + 4 * math.sqrt(mean)) + 2)
 
@@ -323,7 +340,7 @@ class _MergedRow(msgspec.Struct, frozen=True, gc=False):
     newest: ScanRow
     is_chosen: bool  # the newest copy is known to be chosen, and no copy is corrupt
     is_agreed: bool  # every asked drive has the newest copy, and knows it to be chosen
-    rolled_up: bool
+    rolled_up: bool  # the row is the witness of a common prefix
     is_on_all: bool = True  # every asked drive returned the row
     is_lone: bool = False  # only one of several did, and it is no tombstone
 
@@ -380,17 +397,20 @@ def _plain_page(query: CoverQuery) -> Page | None:
     else:
         horizon = _horizon(query)
         copies = Counter(
-            (row.row, row.ballot, row.flags & _FLAGS, row.encoded, row.rolled_up)
+            (row.row, row.ballot, row.flags & _FLAGS_WITHOUT_TAG, row.encoded, row.rolled_up)
             for reply in query.pages.values()
             for row in reply.rows
             if horizon is None or row.row < horizon
         )
         count_asked = _count_asked(query)
-        if any(count != count_asked(copy[0]) for copy, count in copies.items()):
+        if any(count != count_asked(row_key) for (row_key, *_), count in copies.items()):
             return None
         page = Page([ScanRow(*copy) for copy in sorted(copies, key=itemgetter(0))], horizon)
-    kinds = {(row.flags & _FLAGS, row.ballot is None, row.rolled_up) for row in page.rows}
-    return page if kinds == {(CHOSEN | LIVE, False, False)} else None
+    kinds = {
+        (row.flags & _FLAGS_WITHOUT_TAG, row.ballot is None, row.rolled_up) for row in page.rows
+    }
+    plain_kind = (CHOSEN | LIVE, False, False)  # chosen and live, not corrupt, and not a witness
+    return page if kinds == {plain_kind} else None
 
 
 def _horizon(query: CoverQuery) -> RowKey | None:
@@ -399,7 +419,7 @@ def _horizon(query: CoverQuery) -> RowKey | None:
 
 
 def _count_complete(query: CoverQuery) -> int:
-    """Returns about how many rows the pages have below their horizon."""
+    """Estimates how many distinct rows the pages have below their horizon, from the drive whose page ends first."""
     horizon = _horizon(query)
     cover = query.cover
     index, page = next((index, page) for index, page in query.pages.items() if page.next == horizon)
@@ -408,22 +428,27 @@ def _count_complete(query: CoverQuery) -> int:
 
 def _count_asked(query: CoverQuery) -> Callable[[RowKey], int]:
     """Returns a function that counts the drives that have replied for the partition of a row."""
-    replied = sum(1 << index for index in query.pages)
+    replied = PositionSet.of(query.pages)
     cover = query.cover
-    counts = {key: (group.members & replied).bit_count() for key, group in cover.reads.items()}
+    counts = {
+        partition: len(PositionSet(group.members) & replied)
+        for partition, group in cover.reads.items()
+    }
     distinct = set(counts.values())
-    if len(distinct) == 1:
+    if len(distinct) == 1:  # the usual case, which saves hashing each row
         count = distinct.pop()
         return lambda _: count
     return lambda row: counts[cover.locate(row)]
 
 
 def _common_prefix(span: Span, row: RowKey) -> ScannedRow:
+    """Returns the common prefix that a witness row stands for: its key up to and including the first delimiter."""
     cut = row.index(span.delimiter, span.prefix_len) + len(span.delimiter)
     return ScannedRow(RowKey(row[:cut]), b"", end_of(row[:cut]))
 
 
 def _visible_row(row: ScanRow, *, only_live: bool) -> ScannedRow | None:
+    """Returns a chosen row for the listing, or None if it is a tombstone or, with `only_live`, has no live version."""
     # Not every copy of a chosen row has the flag CHOSEN.
     is_hidden = not row.flags & LIVE if only_live else row.flags & GONE
     return None if is_hidden else ScannedRow(row.row, row.encoded)
@@ -447,8 +472,15 @@ def _complete_rows(query: CoverQuery) -> tuple[RowKey | None, list[_MergedRow]]:
 
 
 def _merge_equal(copy: ScanRow) -> _MergedRow:
+    """Returns the merged form of a row of which all drives have returned the same copy."""
     is_chosen = copy.ballot is not None and copy.flags & CHOSEN != 0
-    return _MergedRow(copy.row, copy, is_chosen, is_chosen, copy.rolled_up)
+    return _MergedRow(
+        row=copy.row,
+        newest=copy,
+        is_chosen=is_chosen,
+        is_agreed=is_chosen,
+        rolled_up=copy.rolled_up,
+    )
 
 
 def _merge_copies(row: RowKey, copies: list[ScanRow], asked: int) -> _MergedRow:
@@ -469,7 +501,10 @@ def _merge_copies(row: RowKey, copies: list[ScanRow], asked: int) -> _MergedRow:
 
 
 def _doubt_lone_rows(rows: Sequence[_MergedRow], now_ms: int) -> list[_MergedRow]:
-    """Leaves the rows that may have been purged to a quorum read. See cluster.register.lone_states."""
+    """Marks old rows that only one drive has as not known to be chosen, so that a quorum read decides them.
+
+    The other drives may have purged the key. See cluster.register.lone_states. `now_ms` is hybrid time.
+    """
 
     def is_doubtful(merged: _MergedRow) -> bool:
         ballot = merged.newest.ballot

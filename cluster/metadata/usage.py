@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import BucketId, DriveId, PartitionId
 from cluster.layout.partitions import KeySpace
+from cluster.layout.position_set import PositionSet
 from cluster.metadata.cover import CoverQuery
 from cluster.metadata.register_client import RegisterClient
 from cluster.register.counts import Counts, DriveCounts, ReadCounts, add_counts
@@ -34,6 +35,11 @@ async def read_usage(registers: RegisterClient, buckets: Iterable[BucketId]) -> 
 
 
 async def _read_batch(registers: RegisterClient, buckets: Sequence[BucketId]) -> Sequence[Counts]:
+    """Returns the usage of these buckets, as the sum of the totals of one drive for each partition.
+
+    The first round returns each drive's totals over all its partitions. A drive that is chosen for only some of them is
+    asked again for just those. Raises UnavailableError.
+    """
     for _ in range(_TRIES):
         query = await registers.query_key_space(
             KeySpace.OBJECTS,
@@ -44,7 +50,7 @@ async def _read_batch(registers: RegisterClient, buckets: Sequence[BucketId]) ->
         questions = []
         for index, partitions in _choose_drives(query).items():
             if len(partitions) == len(cover.voted[index]):
-                totals.append(query.counts[index].counts)
+                totals.append(query.counts[index].counts)  # its first reply covers just these
             else:
                 request = ReadCounts(
                     buckets=buckets,
@@ -55,6 +61,7 @@ async def _read_batch(registers: RegisterClient, buckets: Sequence[BucketId]) ->
                 questions.append((cover.drives[index], request))
         replies = await registers.ask_each(questions)
         totals += [reply.counts if isinstance(reply, DriveCounts) else () for reply in replies]
+        # A drive that has failed, or cannot count these partitions separately, has contributed no counts.
         if totals and all(len(counts) == len(buckets) for counts in totals):
             if len(totals) == 1:
                 return totals[0]
@@ -63,7 +70,11 @@ async def _read_batch(registers: RegisterClient, buckets: Sequence[BucketId]) ->
 
 
 def _choose_drives(query: CoverQuery) -> dict[int, list[PartitionId]]:
-    """Chooses for each partition a drive that has missed the fewest rows. The result is empty if one has none."""
+    """Chooses one drive for each partition, and returns the partitions by the index of their drive.
+
+    It prefers the drives that have missed the fewest rows, and then those with the most partitions. The result is empty
+    if some partition has no suitable drive.
+    """
     cover = query.cover
     missed = _count_missed(query)
     chosen = dict[PartitionId, int]()
@@ -98,8 +109,8 @@ def _count_missed(query: CoverQuery) -> Counter[DriveId]:
             members = cover.partitions.get(PartitionId(partition))
             if members is None:
                 continue
-            # A hint is the bitmap of the positions that have missed a row.
+            missed_by = PositionSet(hint)  # the positions that have missed one row
             for position, drive in enumerate(members.drives):
-                if hint >> position & 1:
+                if position in missed_by:
                     missed[drive.drive_id] += 1
     return missed

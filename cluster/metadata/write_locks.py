@@ -35,9 +35,9 @@ class ProcessLocks:
     def try_acquire(self, row: RowKey) -> bool:
         """Takes the lock if no other process holds it or waits for it. Returns whether it did."""
         offset = _offset_of(row)
-        is_free = self._try_lock(offset, 2)
+        is_free = self._try_lock(offset, length=2)
         if is_free:
-            self._unlock(offset)
+            self._unlock(offset)  # another process may now be next in line
         return is_free
 
     async def acquire(self, row: RowKey) -> None:
@@ -56,6 +56,7 @@ class ProcessLocks:
         self._unlock(_offset_of(row) + 1)
 
     def _try_lock(self, offset: int, length: int = 1) -> bool:
+        """Locks bytes of the file unless another process has locked any of them, and returns whether it did."""
         try:
             fcntl.lockf(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB, length, offset)
         except (BlockingIOError, PermissionError):
@@ -73,8 +74,10 @@ def _offset_of(row: RowKey) -> int:
 
 @attrs.define
 class _Queue:
+    """The writers of this process that wait for one register, in order. It exists for as long as the lock is held."""
+
     waiters: OrderedDict[trio.Event, None] = attrs.field(factory=OrderedDict)
-    advanced_at: float = -math.inf
+    advanced_at: float = -math.inf  # the Trio time at which the lock last changed hands
 
 
 class WriteLocks:
@@ -92,7 +95,12 @@ class WriteLocks:
         return True
 
     async def acquire(self, row: RowKey, seconds: float) -> bool:
-        """Waits for the lock until its queue has stood still for `seconds`. Returns whether it must be released."""
+        """Waits for the lock, and returns whether the caller must release it.
+
+        It gives up once the queue has not advanced for `seconds`, and the caller then writes without the lock. If it
+        was first in this process and only waited for another process, the result is still True, so that it passes its
+        turn on.
+        """
         is_first = trio.Event()
         if row in self._queues:
             self._queues[row].waiters[is_first] = None
