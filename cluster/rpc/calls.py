@@ -27,7 +27,7 @@ class Call:
 
     @property
     def is_superseded(self) -> bool:
-        """See CallStream."""
+        """Whether new streams to the peer use another connection, so that a long RPC should move there."""
         return self._stream.is_superseded
 
     async def send(self, message: bytes, body: Sequence[Blob] = (), *, last: bool = False) -> None:
@@ -59,7 +59,7 @@ class Call:
                 await self._stream.aclose()
 
     async def receive_message(self) -> bytes:
-        """Returns the next message."""
+        """Returns the next message. Raises StreamBrokenError if the stream ends before it."""
         message = self._reader.take_message()
 
         def take(data_untrusted: Blob) -> bool:
@@ -78,7 +78,7 @@ class Call:
         self, into: Sequence[memoryview], on_bytes: OnBytes = lambda _: None
     ) -> None:
         """Fills the buffers with the body that the last message announced, without a task switch for each piece."""
-        buffers = list(reversed(into))
+        buffers = list(reversed(into))  # they are filled from the end, and removed when full
         if not self._reader.take_body(buffers):
             try:
                 self._reader.feed(await self._stream.fill(buffers, on_bytes))
@@ -106,6 +106,7 @@ class Call:
         raise StreamBrokenError("the peer has closed the stream")
 
     async def _deliver(self, take: Take) -> None:
+        """Passes received bytes to `take` until it returns True or the stream ends. Raises StreamBrokenError."""
         try:
             await self._stream.deliver(take)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:

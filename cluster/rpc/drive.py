@@ -39,6 +39,7 @@ class RemoteDrive:
     """The Drive implementation for a drive of another node."""
 
     def __init__(self, node: RemoteNode, drive_id: DriveId, *, position: int = 0) -> None:
+        """`position` is only shown in the status of a drive that cannot be reached."""
         self._node = node
         self._drive_id = drive_id
         self._position = position
@@ -55,12 +56,12 @@ class RemoteDrive:
 
     @property
     def inflow(self) -> Inflow | None:
-        """See Drive."""
+        """The estimate of how fast shards arrive from the drive's node, which all its drives share."""
         return self._node.inflow
 
     @property
     def cost(self) -> float:
-        """See Drive."""
+        """The average round-trip time to the drive's node in seconds, or infinity while that is down."""
         return self._node.cost
 
     def submit(self, request: Request, reply: ReplyTo) -> Withdraw | None:
@@ -105,7 +106,7 @@ class RemoteDrive:
         return (await self._ask(request, rpc.Digests)).digests
 
     def find_local(self, header: ShardHeader) -> LocalShard | None:
-        """See Drive."""
+        """Returns None, because this process cannot open the files of another node."""
         del header
         return None
 
@@ -148,6 +149,7 @@ class RemoteDrive:
         )
 
     async def _ask(self, request: rpc.NodeRequest, kind: type[_ReplyT]) -> _ReplyT:
+        """Sends a request, and returns its reply, which must be of the class `kind`. Raises DriveError."""
         try:
             reply = await self._node.ask(request)
         except CALL_ERRORS as error:
@@ -188,9 +190,11 @@ class _RemoteStage:
 
         If these are the first blocks and more will follow, this waits until the drive has admitted the shard, so that
         the caller can still encode the body for other drives if it is refused.
+
+        A later call without blocks waits until the drive has written all earlier ones.
         """
         is_first = self._call is None
-        confirm = is_first and sum(map(len, blocks)) + 1 < self._size_hint
+        confirm = is_first and sum(map(len, blocks)) + 1 < self._size_hint  # more will follow
         flush = not is_first and not blocks
         async with self._use_call(confirm=confirm) as call:
             if flush:
@@ -198,9 +202,10 @@ class _RemoteStage:
             if confirm or flush:
                 reply = await self._node.receive(call)
                 _check_reply(self._node, self._drive, reply, rpc.Stored)
-            await self._send(call, blocks)
+            await self._send_blocks(call, blocks)
 
-    async def _send(self, call: Call, blocks: Sequence[Blob]) -> None:
+    async def _send_blocks(self, call: Call, blocks: Sequence[Blob]) -> None:
+        """Sends the next blocks of the shard, in runs that each follow a message with their lengths and CRCs."""
         for run in _split_runs(blocks):
             crcs = block_crcs(self._header, self._written, run)
             announcement = rpc.StageBlocks(tuple(map(len, run)), crcs)
@@ -208,13 +213,13 @@ class _RemoteStage:
             self._written += len(run)
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
-        """See Stage."""
+        """See Stage. If nothing was written before and `last` fits into one message, no RPC of its own is needed."""
         is_unused = self._call is None and not self._is_over
         if is_unused and len(list(_split_runs(last))) == 1:
             await self._write_whole(digests, last)
             return
         async with self._use_call() as call:
-            await self._send(call, last)
+            await self._send_blocks(call, last)
             await call.send(rpc.STAGES.encode(rpc.StageClose(digests)))
             reply = await self._node.receive(call)
             _check_reply(self._node, self._drive, reply, rpc.Stored)
@@ -222,6 +227,7 @@ class _RemoteStage:
         await self._abandon()
 
     async def _write_whole(self, digests: bytes, blocks: Sequence[Blob]) -> None:
+        """Stores a whole shard with one request, which travels with the register operations if the shard is small."""
         self._is_over = True
         shard = rpc.pack_shard(self._header)
         crcs = block_crcs(self._header, 0, blocks)
@@ -250,6 +256,8 @@ class _RemoteStage:
         """Yields the stage's RPC, starting it if necessary.
 
         Any error in the block ends the stage. RPC errors are raised as DriveError.
+
+        With `confirm`, a new RPC asks the peer to reply as soon as the drive has admitted the shard.
         """
         if self._is_over:
             raise DriveError("the stage has already ended")
@@ -280,6 +288,7 @@ class _RemoteStage:
             self._is_busy = False
 
     async def _abandon(self) -> None:
+        """Ends the stage and its RPC. The peer discards the shard unless it has already been closed."""
         self._is_over = True
         if self._call is not None:
             await self._call.abandon()

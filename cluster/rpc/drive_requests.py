@@ -95,14 +95,16 @@ class RegisterAnswers:
                     continue
                 self.open += 1
                 if drive is None:
-                    self._add(pending, number, None, Failed("the node has no such drive"))
+                    self._add_answer(pending, number, None, Failed("the node has no such drive"))
                 elif isinstance(request, ShardHeader):
                     assert isinstance(operation.request, rpc.StoreShard)
                     storing.add(number)
-                    done = partial(self._add, storing, number, drive)
+                    done = partial(self._add_answer, storing, number, drive)
                     self._nursery.start_soon(_store_small, drive, request, operation.request, done)
                 else:
-                    withdraw = drive.submit(request, partial(self._add, pending, number, drive))
+                    withdraw = drive.submit(
+                        request, partial(self._add_answer, pending, number, drive)
+                    )
                     # The drive may have answered already.
                     if withdraw is not None and number in pending:
                         self._reads[number] = withdraw
@@ -136,9 +138,14 @@ class RegisterAnswers:
                 await self._caller.answer(answers)
         await self._caller.reply(self._refused, last=True)
 
-    def _add(
+    def _add_answer(
         self, pending: set[int], number: int, drive: Drive | None, reply: Reply | rpc.ShardStored
     ) -> None:
+        """Queues the answer to the operation `number`. `drive` is None if this node does not have it.
+
+        `pending` holds the unanswered numbers of the operations that are to be answered together. Once it is empty, the
+        answers are sent without further delay.
+        """
         if isinstance(reply, Page):
             reply = fit_page(reply, rpc.MAX_BATCH)
         state = None if drive is None else drive.state
@@ -171,6 +178,7 @@ async def _store_small(
     request: rpc.StoreShard,
     done: Callable[[rpc.ShardStored], None],
 ) -> None:
+    """Writes the shard of a StoreShard to the drive, and passes the answer to `done`, even after a failure."""
     try:
         await write_whole(
             drive, header, len(request.block), [request.block], request.crc, request.digest
@@ -189,7 +197,10 @@ async def write_whole(
     crcs: bytes,
     digests: bytes,
 ) -> None:
-    """Verifies a shard that has been received completely, and makes it durable. Raises DriveError."""
+    """Verifies a shard that has been received completely, and makes it durable. Raises DriveError.
+
+    `crcs` are the sender's checksums of the blocks, and `digests` the stripe digests that are stored with the shard.
+    """
     rpc.check_block_crcs(header, 0, blocks, crcs)
     stage = drive.open_stage(header, size_hint)
     try:
@@ -215,6 +226,7 @@ async def serve_drive_request(caller: Caller, drive: Drive, request: _SimpleRequ
 
 
 async def _answer_simple(drive: Drive, request: _SimpleRequest) -> rpc.NodeReply:
+    """Calls the drive's method for a request, and returns the reply. Raises DriveError."""
     match request:
         case rpc.ReadDigests():
             digests = await drive.read_digests(request.shard.header, request.stripes)

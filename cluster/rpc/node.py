@@ -41,7 +41,7 @@ from cluster.transport.base import (
 )
 
 _MAX_SMALL_SHARDS = 256
-_OF_A_ROW = (Query, Prepare, Accept, Learn, ReadBody)
+_SINGLE_ROW_REQUESTS = (Query, Prepare, Accept, Learn, ReadBody)
 
 
 class RefusedError(TransportError):
@@ -161,7 +161,10 @@ class RemoteNode:
 
     @property
     def refusal(self) -> str:
-        """The reason if it is a refusal, or else empty. Unlike `reason`, it never quotes a stranger."""
+        """Why the peer is down, if that is because it has refused this node, and otherwise empty.
+
+        Unlike `reason`, it never quotes a server that has not been authenticated, so it is safe to act on.
+        """
         return self._refusal if self._refusal == self.reason else ""
 
     def state(self, drive: DriveId) -> DriveState:
@@ -204,7 +207,7 @@ class RemoteNode:
                 self.monitor.mark_down(view.reason)
             else:
                 self.monitor.ping_now()
-        elif view.reason and not before.reason:
+        elif view.reason and not before.reason:  # the storage process has just lost the peer
             self.monitor.mark_down(view.reason)
             self._disconnect(trio.current_time())
         elif view.pongs != before.pongs:  # otherwise replies may have brought newer states
@@ -233,6 +236,7 @@ class RemoteNode:
         self.watermarks = merged
 
     def _mark_down(self, problem: str, error: Exception) -> None:
+        """Marks the peer as down. `problem` continues the sentence "node NAME ...", and `error` is the cause."""
         reason = f"node {self.name} {problem}: {error}"
         # Other errors may quote a server that has not been authenticated, such as its reason for closing a connection.
         self._refusal = reason if isinstance(error, (PeerRefusedError, RefusedError)) else ""
@@ -241,6 +245,7 @@ class RemoteNode:
         self.monitor.mark_down(reason, is_refusal=isinstance(error, PeerRefusedError))
 
     def _note_clock(self, reading: ClockReading) -> None:
+        """Records a reading of the peer's wall clock, and when it was taken."""
         self.wall_clock = reading
         self._clock_read_at = trio.current_time()
 
@@ -268,13 +273,16 @@ class RemoteNode:
 
     def encode(self, request: rpc.NodeRequest, seconds: float) -> bytes:
         """Encodes a request with a new header and a timeout of `seconds`. Raises TooLargeError."""
-        message = rpc.REQUESTS.encode(rpc.RequestMessage(self._header(seconds), request))
+        message = rpc.REQUESTS.encode(rpc.RequestMessage(self._make_header(seconds), request))
         if len(message) > MAX_MESSAGE:
             raise TooLargeError(f"a request of {len(message)} bytes")
         return message
 
     async def open(self, traffic: Traffic, size: int = 0) -> Call:
-        """Opens an RPC with about `size` bytes of shards, which the caller must end. Raises PeerDownError."""
+        """Opens an RPC with about `size` bytes of shards, which the caller must end. Raises PeerDownError.
+
+        If a peer that is up does not complete the handshake, it is dialled again for up to `call_seconds`.
+        """
         try:
             return Call(await self._transport.open_stream(self.peer, traffic, size))
         except PeerDownError as error:
@@ -321,6 +329,10 @@ class RemoteNode:
         return self._decode(await call.receive_message())
 
     def _decode(self, data_untrusted: bytes) -> rpc.NodeReply:
+        """Decodes a reply, and learns the peer's clock and layout epoch from its header, even if it is a refusal.
+
+        Raises RefusedError, or WireError for a reply that is malformed or from another cluster.
+        """
         message = rpc.REPLIES.decode(data_untrusted)
         is_ours = message.header.cluster == self._me.cluster
         if is_ours:
@@ -334,7 +346,8 @@ class RemoteNode:
         self.monitor.detector.reset_silence(trio.current_time())
         return message.reply
 
-    def _header(self, seconds: float) -> Header:
+    def _make_header(self, seconds: float) -> Header:
+        """Returns the header of a new request, with the next RPC number and a timeout of `seconds`."""
         me = self._me
         return make_header(
             cluster=me.cluster,
@@ -361,9 +374,14 @@ class RemoteNode:
         return len(self._streams[Traffic.SHARDS]) < _MAX_SMALL_SHARDS
 
     def submit(self, drive: DriveId, request: StreamRequest, reply: OnAnswer) -> Withdraw | None:
-        """See Drive. All operations of one Trio tick are sent in one message."""
+        """Queues a register operation for one of the peer's drives. All those of one Trio tick share a message.
+
+        `reply` gets Failed at once if the peer is down or too many operations wait. For a read, the result is a
+        function that withdraws it.
+        """
         stream = self._streams[traffic_for(request)]
-        if isinstance(request, _OF_A_ROW):  # overtaking a write of the row would cost a round
+        if isinstance(request, _SINGLE_ROW_REQUESTS):
+            # Use the stream on which the row is being written, because overtaking that write would cost a round.
             for other in self._streams.values():
                 if other.is_writing(request.row):
                     stream = other
@@ -395,6 +413,10 @@ class RemoteNode:
     # -- pings
 
     async def _ping(self, *, may_repeat: bool = True) -> None:
+        """Pings the peer once, marks it as up or down, and records what its answer says about its drives and clock.
+
+        With `may_repeat`, a ping whose connection broke is sent once more if the peer is alive on another connection.
+        """
         asked_at = trio.current_time()
         asked_ms = self._runtime.steady_ms()
         try:
@@ -426,10 +448,16 @@ class RemoteNode:
         self.monitor.mark_up()
 
     def _disconnect(self, silent_since: float) -> None:
+        """Closes the connections that are silent since the given Trio time, and fails the bulk operations."""
         self._transport.disconnect_silent(self.peer, silent_since)
         self._streams[Traffic.SHARDS].fail(self.reason)
 
     def _after_ping(self, sent_at: float) -> None:
+        """Cleans up after the ping that was sent at the Trio time `sent_at`, whether or not it was answered.
+
+        It disconnects a peer that is down, forgets a reading of its clock that is older than the ping, and expires
+        overdue operations.
+        """
         if not self.is_up:
             self._disconnect(sent_at)
         if self._clock_read_at < sent_at:

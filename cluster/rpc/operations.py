@@ -37,9 +37,9 @@ class OpenOperations:
         self._one_way: list[tuple[DriveId, StreamRequest]] = []  # operations that need no answer
         self._accepting: dict[RowKey, int] = {}  # the number of each row's latest open ACCEPT
         self._learning: set[RowKey] = set()  # the rows of the LEARNs in `_one_way`
-        self._next = 0  # the number that the next operation gets
-        self._unsent = 0  # the lowest number that `take` has not returned yet
-        self._seen = 0  # `_next` at the last call of `is_idle`
+        self._next_number = 0  # the number that the next operation gets
+        self._first_unsent = 0  # the lowest number that `take` has not returned
+        self._next_at_idle_check = 0  # see `is_idle`
         self._oldest: int | None = None  # the first open operation after the last call of `forget`
         self._advanced_at = -math.inf  # when `forget` last found that one answered
 
@@ -49,19 +49,23 @@ class OpenOperations:
 
     def add(self, drive: DriveId, request: StreamRequest, reply: OnAnswer, now: float) -> int:
         """Queues an operation whose answer is passed to `reply`, and returns its number."""
-        number = self._next
-        self._next += 1
+        number = self._next_number
+        self._next_number += 1
         self._open[number] = _Operation(drive, request, reply, now)
         if isinstance(request, Accept):
             self._accepting[request.row] = number
         return number
 
     def withdraw(self, number: int, now: float) -> None:
-        """Withdraws a read. One that was sent stays open, because the peer answers it in any case."""
+        """Withdraws a read. If it has not been sent, it fails at once with WITHDRAWN.
+
+        Otherwise the peer is told, except for a recent Query, whose answer is probably on its way. The operation stays
+        open, because the peer answers it in any case.
+        """
         operation = self._open.get(number)
         if operation is None:
             return
-        if number >= self._unsent:
+        if number >= self._first_unsent:
             self._remove(number).reply(Failed(WITHDRAWN))
         elif not isinstance(operation.request, Query) or now - operation.since > _CACHED_SECONDS:
             self.tell(operation.drive, rpc.WithdrawRead(number))
@@ -78,9 +82,9 @@ class OpenOperations:
 
     def is_idle(self) -> bool:
         """Returns whether no operation is outstanding and none was added since the previous call."""
-        seen = self._seen
-        self._seen = self._next
-        return seen == self._next and not len(self)
+        was_used = self._next_at_idle_check != self._next_number
+        self._next_at_idle_check = self._next_number
+        return not was_used and not len(self)
 
     @property
     def has_unsent(self) -> bool:
@@ -91,12 +95,12 @@ class OpenOperations:
     def awaits_answers(self) -> bool:
         """Whether an operation that was sent has yet to be answered."""
         oldest = next(iter(self._open), None)
-        return oldest is not None and oldest < self._unsent
+        return oldest is not None and oldest < self._first_unsent
 
     @property
     def is_urgent(self) -> bool:
         """Whether an operation that needs an answer has yet to be sent."""
-        return self._unsent < self._next
+        return self._first_unsent < self._next_number
 
     def take(self) -> list[rpc.RegisterCall]:
         """Returns the operations added since the last call. A request for several drives is listed once."""
@@ -108,13 +112,13 @@ class OpenOperations:
         for drive, request in one_way:
             _, drives = groups.setdefault(id(request), (request, []))
             drives.append((drive, None))
-        for number in range(self._unsent, self._next):
+        for number in range(self._first_unsent, self._next_number):
             operation = self._open.get(number)
             if operation is not None:
                 request = operation.request
                 _, drives = groups.setdefault(id(request), (request, []))
                 drives.append((operation.drive, number))
-        self._unsent = self._next
+        self._first_unsent = self._next_number
         return [
             rpc.RegisterCall(tuple(drives), fit_bounds(request))
             for request, drives in groups.values()
@@ -124,7 +128,7 @@ class OpenOperations:
         """Passes an answer to its operation's callback. Raises WireError if it is invalid or unsolicited."""
         operation = self._open.get(answer.number)
         if operation is None:
-            if answer.number >= self._unsent:
+            if answer.number >= self._first_unsent:
                 raise WireError("an answer to an unknown operation")
             return  # the operation has expired
         reply = answer.reply
@@ -142,7 +146,7 @@ class OpenOperations:
         The operations may nevertheless have taken effect.
         """
         if calls is None:
-            self._unsent = self._next
+            self._first_unsent = self._next_number
             self._one_way.clear()
             self._learning.clear()
             numbers = list(self._open)
@@ -153,9 +157,10 @@ class OpenOperations:
                 self._remove(number).reply(Failed(reason))
 
     def forget(self, now: float, seconds: float) -> None:
-        """Expires the operations that have waited for `seconds`, unless the head of the queue has advanced meanwhile.
+        """Drops the operations that have waited for `seconds`, counted from when the oldest one was last answered.
 
-        Only shards get a reply, since rounds have a timer.
+        A queue that advances is slow rather than stuck, so nothing in it expires. Only a StoreShard gets a reply,
+        because the rounds that wait for other operations have deadlines of their own.
         """
         if self._oldest is not None and self._oldest not in self._open:
             self._advanced_at = now
@@ -170,6 +175,7 @@ class OpenOperations:
         self._oldest = next(iter(self._open), None)
 
     def _remove(self, number: int) -> _Operation:
+        """Removes an open operation and returns it. It does not call its `reply`."""
         operation = self._open.pop(number)
         request = operation.request
         if isinstance(request, Accept) and self._accepting.get(request.row) == number:
@@ -178,4 +184,5 @@ class OpenOperations:
 
 
 def _numbers(calls: Sequence[rpc.RegisterCall]) -> Iterator[int]:
+    """Yields the numbers of those operations that expect an answer."""
     return (number for call in calls for _, number in call.drives if number is not None)

@@ -57,7 +57,10 @@ class Peers:
         return tuple(node for node, peer in self._detectors().items() if peer.is_suspect(now))
 
     def _detectors(self) -> dict[NodeId, FailureDetector]:
-        """Leaves out the members that are down and have a successor, since these are not expected to return."""
+        """Returns the failure detectors of the other members.
+
+        It leaves out those that are down and have a successor, since they are not expected to return.
+        """
         layout = self._layout()
         peers = {node: self.node(node) for node in layout.members if node != self._me}
         return {
@@ -89,6 +92,7 @@ class Peers:
 
     @staticmethod
     async def _run_client(node: RemoteNode, scope: trio.CancelScope) -> None:
+        """Runs a client until `scope` is cancelled because its node has left the layout, and then marks it as down."""
         with scope:
             await node.run()
         node.dismiss()  # requests in flight, and cached drives, still refer to this client

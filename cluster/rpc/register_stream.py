@@ -103,6 +103,7 @@ class RegisterStream:
         return partial(self._withdraw, number) if isinstance(request, _WITHDRAWABLE) else None
 
     def _withdraw(self, number: int) -> None:
+        """Withdraws the read with this number, and wakes the sender if the peer has to be told."""
         self._operations.withdraw(number, trio.current_time())
         if self._operations.has_unsent:
             self._submitted.wake()
@@ -112,13 +113,13 @@ class RegisterStream:
         self._operations.fail(reason)
 
     def expire(self, now: float, seconds: float) -> None:
-        """Calls OpenOperations.forget, and ends the RPC if it has been idle since the last call."""
+        """Drops the operations that are stuck for `seconds`, and ends the RPC if it was idle since the last call."""
         self._operations.forget(now, seconds)
         if self._operations.is_idle():  # lets an unused connection close
             self._exchanging.cancel()
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Opens an RPC whenever there are operations to send, until cancelled. If it breaks, all operations fail."""
         while True:
             if not self._operations.has_unsent:
                 await self._submitted.sleep()
@@ -133,11 +134,17 @@ class RegisterStream:
         """Sends operations and receives their answers on one stream, until it breaks. Raises CALL_ERRORS."""
         call = await self._open_call()
         try:
-            await run_together(partial(self._send, call), partial(call.deliver, self._take_answers))
+            await run_together(
+                partial(self._send_batches, call), partial(call.deliver, self._take_answers)
+            )
         finally:
             await call.abandon()  # noqa: ASYNC102 - shielded in itself
 
-    async def _send(self, call: Call) -> None:
+    async def _send_batches(self, call: Call) -> None:
+        """Sends the queued operations as they arrive. Those that need no answer are delayed briefly.
+
+        If a better connection has become available, it ends the RPC at a moment when no answer is outstanding.
+        """
         while True:
             if not self._operations.is_urgent:
                 with trio.move_on_after(_LINGER_SECONDS):
@@ -149,25 +156,26 @@ class RegisterStream:
             await trio.lowlevel.checkpoint_if_cancelled()
             operations = self._operations.take()
             for start in range(0, len(operations), rpc.MAX_OPERATIONS):
-                await self._send_some(call, operations[start : start + rpc.MAX_OPERATIONS])
+                await self._send_operations(call, operations[start : start + rpc.MAX_OPERATIONS])
             if not self._operations.has_unsent:
                 await self._submitted.sleep()
 
-    async def _send_some(self, call: Call, operations: Sequence[rpc.RegisterCall]) -> None:
+    async def _send_operations(self, call: Call, operations: Sequence[rpc.RegisterCall]) -> None:
         """Sends operations in one message, or in several if they do not fit."""
         try:
             message = self._encode(rpc.Submit(tuple(operations)))
         except TooLargeError as error:
             half = len(operations) // 2
             if half:
-                await self._send_some(call, operations[:half])
-                await self._send_some(call, operations[half:])
+                await self._send_operations(call, operations[:half])
+                await self._send_operations(call, operations[half:])
             else:
                 self._operations.fail(str(error), operations)
         else:
             await call.send(message)
 
     def _take_answers(self, message: bytes) -> None:
+        """Decodes a message from the peer, and passes each answer in it to its operation. Raises CALL_ERRORS."""
         reply = self._decode(message)
         if not isinstance(reply, rpc.Answers):
             raise WireError(f"{type(reply).__name__} is not a valid reply to register operations")

@@ -31,7 +31,10 @@ class ReplayGuard:
         return start in self._starts
 
     def is_new(self, start: int, number: int) -> bool:
-        """Records an RPC. Returns False if it was seen before or is older than the window."""
+        """Records an RPC. Returns False if it was seen before or is older than the window.
+
+        `start` identifies the calling process, and `number` is the RPC's sequence number in it.
+        """
         window = self._starts.get(start)
         if window is None:
             window = self._starts[start] = _Window()

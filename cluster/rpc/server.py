@@ -75,6 +75,7 @@ class ServingSettings:
 
 
 async def _refuse_forward(_peer: NodeId, _request: rpc.Forward) -> rpc.Forwarded:
+    """Answers a forwarded admin operation while the node is still starting."""
     return rpc.Forwarded(503, b"the node is still starting; try again in a moment", 0)
 
 
@@ -105,9 +106,25 @@ class DriveServer:
     ) -> None:
         """Creates the server.
 
-        `on_newer` is called with each peer that has a newer layout, `on_ping` with each peer that pings this node, and
-        `invalidate` with the names of system documents that have changed. See ClockReading for `jumped_ms`, Pong for
-        `may_be_copy`, and Gossip for `rumors_for`. A gateway has no `drives`, and serves shards with `find_drive`.
+        Args:
+            cluster: The id of this node's cluster.
+            node: The id of this node.
+            epoch: Returns the epoch of the layout in force.
+            drives: Returns the drives that this process has open. A gateway has none.
+            clock: The hybrid clock, into which the clock of every request is merged.
+            runtime: Provides the wall clock, and takes the events.
+            find_drive: Finds the drive for a request about shards. By default, it looks in `drives`.
+            is_member: Returns whether a node may send RPCs.
+            is_excluded: Returns whether a node must be told that it is excluded from the cluster.
+            on_newer: Called with each peer that has a newer layout.
+            on_ping: Called with each peer whose storage process pings this node.
+            jumped_ms: Returns how far this node's wall clock has jumped since it was last trusted.
+            may_be_copy: Returns whether this node suspects that it is a copy (see cluster.node.copy_suspicion).
+            load: Returns how busy this node is.
+            rumors_for: Returns the gossip for a peer that has the layout of the given epoch.
+            on_stop: Answers the announcement of a planned stop.
+            settings: The limits on incoming RPCs.
+            invalidate: Called with the names of system documents that have changed.
         """
         self._is_member = is_member
         self._on_newer = on_newer
@@ -147,8 +164,12 @@ class DriveServer:
             await call.abandon()  # noqa: ASYNC102 - shielded in itself
 
     async def _answer(self, peer: NodeId, call: Call, message: rpc.RequestMessage) -> None:
-        caller = Caller(call, partial(self._header, message.header))
-        refused = self._refuse(peer, message)
+        """Refuses or serves the RPC that begins with `message`.
+
+        A stream of register operations lasts for as long as the peer likes. Any other RPC ends at the caller's timeout.
+        """
+        caller = Caller(call, partial(self._make_reply_header, message.header))
+        refused = self._find_refusal(peer, message)
         if refused is not None:
             await caller.reply(refused, last=True)
             return
@@ -161,7 +182,7 @@ class DriveServer:
             self._active_calls += 1
         try:
             with trio.move_on_after(message.header.timeout_ms / 1000):
-                await self._serve(peer, caller, request, message.header.epoch)
+                await self._serve_single(peer, caller, request, message.header.epoch)
         finally:
             if is_counted:
                 self._active_calls -= 1
@@ -171,7 +192,7 @@ class DriveServer:
 
         def take(data_untrusted: bytes) -> None:
             message = rpc.REQUESTS.decode(data_untrusted)
-            refused = self._refuse(peer, message)
+            refused = self._find_refusal(peer, message)
             if answers.open > self._settings.max_operations:
                 refused = CallRefused(Refusal.OVERLOADED, f"{answers.open} operations wait")
             if refused is not None:
@@ -200,8 +221,11 @@ class DriveServer:
         if failure is not None:
             raise failure
 
-    def _refuse(self, peer: NodeId, message: rpc.RequestMessage) -> CallRefused | None:
-        """Returns the reason for refusing an RPC, or None if it may be served."""
+    def _find_refusal(self, peer: NodeId, message: rpc.RequestMessage) -> CallRefused | None:
+        """Returns the reason for refusing an RPC, or None if it may be served.
+
+        It also merges the caller's clock, records the RPC's number against replays, and reports a newer layout.
+        """
         # Membership comes first, so that neither the clock nor the layout of a former member has any effect.
         if self._is_excluded(peer):
             return CallRefused(Refusal.STRANGER, EXCLUDED)
@@ -230,14 +254,16 @@ class DriveServer:
         return None
 
     def _is_counted(self, peer: NodeId, request: object) -> bool:
-        """Returns whether `max_calls` applies to an RPC.
+        """Returns whether an RPC counts towards `max_calls`.
 
-        Those of this node's own gateways are bounded by the limit on client connections. A shard stays open for as long
-        as its client likes, so its sender limits the number, and divides it among the clients (ADR 103).
+        Those of this node's own gateways do not, because the limit on client connections bounds them. Pings must always
+        be answered, and register operations have their own limit. A stage stays open for as long as its client likes,
+        so its sender limits the number, and divides it among the clients (ADR 103).
         """
         return peer != self._node and not isinstance(request, (rpc.Submit, rpc.Ping, rpc.OpenStage))
 
-    def _header(self, request: Header) -> Header:
+    def _make_reply_header(self, request: Header) -> Header:
+        """Returns the header for a reply, with this node's current clock and the identity of the request."""
         return make_header(
             cluster=self._cluster,
             epoch=self._epoch(),
@@ -247,9 +273,10 @@ class DriveServer:
             number=request.number,
         )
 
-    async def _serve(
+    async def _serve_single(
         self, peer: NodeId, caller: Caller, request: rpc.SingleRequest, epoch: int
     ) -> None:
+        """Serves a request that has a stream of its own, and sends its replies. `epoch` is the caller's."""
         if isinstance(request, rpc.Ping):
             await caller.reply(self._answer_ping(request, epoch), last=True)
             if not request.is_from_gateway:

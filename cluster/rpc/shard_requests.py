@@ -24,6 +24,7 @@ FindDrive = Callable[[DriveId], Drive | None]
 
 
 def _take_blocks(lengths: Sequence[int]) -> list[memoryview]:
+    """Returns a buffer for each of these lengths. A reused one still holds its old bytes."""
     return [
         _spare.pop() if _spare and length == _BLOCK_BYTES else memoryview(bytearray(length))
         for length in lengths
@@ -95,7 +96,10 @@ class _Transfers:
         return crcs is not None
 
     async def run(self, bodies: Mapping[int, list[memoryview]]) -> None:
-        """Executes the operations with these indexes and bodies, until they are answered or the caller is gone."""
+        """Executes operations concurrently, until all are answered or the caller is gone.
+
+        `bodies` has the index of each operation to execute, with the blocks to write, or with none for a read.
+        """
         sending = trio.Lock()
 
         async def serve(index: int) -> None:
@@ -148,6 +152,7 @@ class _Transfers:
     async def _send(
         self, index: int, result: rpc.ShardResult, blocks: Sequence[memoryview]
     ) -> None:
+        """Sends the result of one operation, and the blocks that it has read. The last result closes the stream."""
         self._unanswered -= 1
         is_last = self._unanswered == 0
         if is_last:
@@ -167,6 +172,10 @@ async def serve_stage(caller: Caller, drive: Drive, request: rpc.OpenStage) -> N
 
 
 async def _write_shard(caller: Caller, drive: Drive, request: rpc.OpenStage) -> None:
+    """Passes the blocks of a stage to the drive until StageClose, and replies once the shard is durable.
+
+    The shard is discarded if the RPC ends earlier. Raises DriveError, and the errors of `serve_stage`.
+    """
     header = request.shard.header
     written = 0
     call = caller.call

@@ -38,6 +38,7 @@ class _Transfer:
     done: Waiter = attrs.field(factory=Waiter)
 
     def finish(self, result: rpc.ShardResult | DriveError) -> None:
+        """Sets the result and wakes the caller, unless there is a result already."""
         if self.result is None:
             self.result = result
             self.done.wake()
@@ -53,12 +54,13 @@ class _Batch:
     is_sent: bool = False
 
     def admits(self, operation: rpc.ShardOperation) -> bool:
+        """Returns whether an operation can join: the batch is still wanted, has room, and has none for its drive."""
         operations = [transfer.operation for transfer in self.transfers]
         is_new = all(other.drive != operation.drive for other in operations)
         return is_new and self.waiting > 0 and rpc.fit_one_transfer([*operations, operation])
 
     def abandon(self, *, is_read: bool) -> None:
-        """Ends the RPC, for whose remaining answers no caller waits."""
+        """Ends the RPC, because no caller waits for its remaining answers. A read that was sent gets time to finish."""
         if is_read and self.is_sent:
             self.scope.deadline = min(self.scope.deadline, trio.current_time() + _DRAIN_SECONDS)
         else:
@@ -71,7 +73,7 @@ _unsent: dict[_Key, _Batch] = {}
 
 
 def as_drive_error(error: Exception) -> DriveError:
-    """Translates the error of an RPC with shards."""
+    """Translates the error of an RPC with shards. A refusal because of overload becomes DriveBusyError."""
     is_busy = isinstance(error, RefusedError) and error.kind is Refusal.OVERLOADED
     kind = DriveBusyError if is_busy else DriveError
     return kind(str(error) or repr(error))
@@ -89,7 +91,7 @@ async def transfer_shard(
     batch = _unsent.get(key)
     if batch is None or not batch.admits(operation):
         batch = _Batch()
-        if not node.spawn(partial(_run, key, batch)):
+        if not node.spawn(partial(_run_batch, key, batch)):
             raise DriveError("this node is stopping")
         _unsent[key] = batch
     transfer = _Transfer(operation, blocks)
@@ -107,7 +109,7 @@ async def transfer_shard(
     return transfer.result
 
 
-async def _run(key: _Key, batch: _Batch) -> None:
+async def _run_batch(key: _Key, batch: _Batch) -> None:
     """Runs the RPC of a batch, and finishes all its transfers however it ends."""
     node, _, first = key
     is_write = first is None
@@ -157,6 +159,10 @@ async def _exchange(node: RemoteNode, batch: _Batch) -> None:
 
 
 async def _receive_result(node: RemoteNode, call: Call, batch: _Batch) -> None:
+    """Receives the answer to one operation of the batch, with any blocks, and finishes its transfer.
+
+    Raises CALL_ERRORS, which include WireError for an answer that matches no open operation.
+    """
     transfers = batch.transfers
     reply = await node.receive(call)
     if not isinstance(reply, rpc.Transferred) or reply.index >= len(transfers):
@@ -174,8 +180,15 @@ async def _receive_result(node: RemoteNode, call: Call, batch: _Batch) -> None:
 
 
 async def _receive_blocks(node: RemoteNode, call: Call, batch: _Batch, read: _Transfer) -> None:
-    size = counted = 0
-    begun = renewed_at = trio.current_time()
+    """Receives the blocks of a read into its buffers.
+
+    The bytes count towards the estimate of the peer's throughput as they arrive, and they postpone the batch's
+    deadline.
+    """
+    size = 0  # stays 0 if the blocks do not arrive completely
+    counted = 0
+    begun = trio.current_time()
+    renewed_at = begun
 
     def on_bytes(count: int) -> None:
         nonlocal counted, renewed_at
