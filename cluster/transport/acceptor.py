@@ -85,7 +85,7 @@ class PeerAcceptor:
         self._on_stream = on_stream
         self._run_link = run_link
         self._run_dedicated = run_dedicated
-        self._dedicated = 0
+        self._dedicated_count = 0
         self._handshakes = FairSlots(MAX_HANDSHAKES, trio.CancelScope.cancel)
         self._joins = FairSlots(MAX_JOINING, trio.CancelScope.cancel)
         self.join_handler: JoinHandler | None = None  # None while the join server is not running
@@ -100,7 +100,12 @@ class PeerAcceptor:
         self._background.start_soon(self._serve_quic, link, on_accepted)
 
     async def _serve_quic(self, link: QuicLink, on_accepted: Callable[[], None]) -> None:
-        hello = holder = None
+        """Completes the handshake and the greeting of a QUIC connection, and then serves it until it ends.
+
+        `on_accepted` frees the connection's handshake slot. A client that fails or is too slow is disconnected.
+        """
+        hello = None
+        holder = None
         try:
             async with move_on_after_waiting(GREETING_SECONDS):
                 await link.wait_established()
@@ -121,7 +126,12 @@ class PeerAcceptor:
     # -- TCP
 
     async def serve_tcp(self, tcp: trio.SocketStream) -> None:
-        """Serves a TCP connection until it ends."""
+        """Serves a TCP connection until it ends.
+
+        The handshake and the greeting show what it is for: it is a dedicated connection, a multiplexed one, a question
+        about a challenge, or the channel of a node that wants to join. A dedicated one may be passed to a gateway
+        instead.
+        """
         try:
             host, port = tcp.socket.getpeername()[:2]
         except OSError:
@@ -129,7 +139,9 @@ class PeerAcceptor:
         if not self._handshakes.admits(host):
             return
         stream = TlsStream(tcp, self._keyring.server_context, server_side=True)
-        protocol = hello = holder = None
+        protocol = None
+        hello = None  # stays None unless a peer is accepted
+        holder = None
         with _in_slot(self._handshakes, host, MAX_GREETING_SECONDS):
             async with move_on_after_waiting(GREETING_SECONDS):  # the client may be a stranger
                 is_for_gateway = self.gateways and await announces_dedicated(tcp)
@@ -141,11 +153,11 @@ class PeerAcceptor:
                 verified = self._identify(stream.peer_certificate)
                 hello, holder = await self._answer_greeting(stream, verified, host)
         if hello is not None and hello.is_dedicated:
-            self._dedicated += 1
+            self._dedicated_count += 1
             try:
                 await self._run_dedicated(DedicatedStream(tcp, stream, lambda _: None), hello)
             finally:
-                self._dedicated -= 1
+                self._dedicated_count -= 1
         elif hello is not None and hello.question is None:
             pipe = SocketPipe(tcp, stream)
             await self._serve_peer(pipe, hello, holder, Medium.TCP, join_address(host, port))
@@ -163,6 +175,7 @@ class PeerAcceptor:
     async def _serve_peer(
         self, pipe: Pipe, hello: Hello, holder: Claimant | None, medium: Medium, address: str
     ) -> None:
+        """Runs a multiplexer on an authenticated connection until it ends. `holder` is the result of the challenge."""
         link = MuxLink(pipe, self._on_stream(hello.caller.node), dialled=False)
         await self._run_link(link, hello, holder, medium, address)
 
@@ -180,7 +193,11 @@ class PeerAcceptor:
     async def _answer_greeting(
         self, stream: Stream, verified: _Verified, host: str
     ) -> tuple[Hello, Claimant | None]:
-        """Receives and answers the Hello. If the client is refused, sends it the reason and raises GreetingError."""
+        """Receives and answers the Hello. Returns it, and the client's process if that has passed a challenge.
+
+        `verified` is the result of `_identify`, and `host` is the client's IP address. If the client is refused, this
+        sends it the reason and raises GreetingError.
+        """
         try:
             hello = await read_hello(stream)
             self._check_caller(hello, verified, host)
@@ -198,9 +215,10 @@ class PeerAcceptor:
         return hello, holder
 
     async def _challenge(self, stream: Stream, hello: Hello, host: str) -> Claimant | None:
-        """Has the client show that it is no copy. Raises GreetingError.
+        """Makes the client show that it is not a copy of its node, and returns its process. Raises GreetingError.
 
-        A dedicated connection is exempt, because it lasts only as long as the client's connection for shards.
+        Nothing is asked, and the result is None, if this node has no judge yet or the client only has a question. A
+        dedicated connection is exempt as well, because it lasts only as long as the client's connection for shards.
         """
         judge = self.judge
         is_exempt = hello.is_dedicated or hello.question is not None
@@ -215,6 +233,7 @@ class PeerAcceptor:
             raise GreetingError(str(error)) from error
 
     def _check_caller(self, hello: Hello, verified: _Verified, host: str) -> None:
+        """Raises GreetingError unless the Hello matches the client's certificate, and this process may serve it."""
         me = self._keyring.name
         caller = hello.caller
         if caller.cluster != me.cluster:
@@ -241,7 +260,7 @@ class PeerAcceptor:
             raise GreetingError(f"{A_COPY} of this node")
         if refusal := self._peers.why_refused(caller.node):
             raise GreetingError(refusal)
-        if hello.is_dedicated and self._dedicated >= MAX_ACCEPTED:
+        if hello.is_dedicated and self._dedicated_count >= MAX_ACCEPTED:
             raise GreetingError("it has too many dedicated connections")
 
 

@@ -77,16 +77,17 @@ class CallStream(Stream):
 
     async def send_pieces(self, pieces: Sequence[Blob], *, close: bool = False) -> None:
         """Sends the pieces in order, and with `close` closes the stream. Raises the errors of `send_all`."""
-        first = size = 0
+        first_unsent = 0
+        size = 0  # of the pieces from `first_unsent` on that the next write includes
         for number, piece in enumerate(pieces):
             if size and size + len(piece) > _WRITE_BYTES:
-                data = b"".join(pieces[first:number])
-                first = number
+                data = b"".join(pieces[first_unsent:number])
+                first_unsent = number
                 size = 0
                 if not self.send_now(data):
                     await self.send_all(data)
             size += len(piece)
-        data = b"".join(pieces[first:])
+        data = b"".join(pieces[first_unsent:])
         if not self.send_now(data, close=close):
             await self.send_all(data)
             if close:
@@ -132,7 +133,11 @@ class CallStream(Stream):
 
 
 def fill_buffers(buffers: list[memoryview], data: memoryview) -> memoryview:
-    """Copies `data` into `buffers`, last one first, and removes what is filled. Returns the rest of `data`."""
+    """Copies `data` into a stack of buffers, and returns the part of `data` that did not fit.
+
+    The last buffer of the list is filled first. A full buffer is removed from the list, and one that is partly filled
+    is replaced by a view of its remainder.
+    """
     while buffers and len(buffers[-1]) <= len(data):
         buffer = buffers.pop()
         buffer[:] = data[: len(buffer)]

@@ -55,7 +55,11 @@ class Claimant(msgspec.Struct, frozen=True):
     is_at_address: bool  # whether it answers at the node's address
 
     def displaces(self, other: "Claimant") -> bool:
-        """Returns whether the connections of an earlier holder must end. A cloned machine has the same process id."""
+        """Returns whether the connections of `other`, which was accepted as the same node before, must end.
+
+        They must if it is another process. A cloned machine has the same process id, so they must also end if the two
+        are on different hosts, and only this one answers at the node's address.
+        """
         is_elsewhere = self.is_at_address and not other.is_at_address and self.host != other.host
         return self.process != other.process or is_elsewhere
 
@@ -66,15 +70,15 @@ class ClaimJudge(Protocol):
     async def admit(
         self, node: NodeId, host: str, challenge: MakeClaim, ask: AskNode
     ) -> Claimant | None:
-        """Judges a client. Raises CopyError."""
+        """Returns the process of the client at `host`, or None if it only inquires. Raises CopyError for a copy."""
         ...
 
     async def may_dial(self, node: NodeId, address: str, ask: AskNode) -> bool:
-        """Judges the server at another address than the node's own."""
+        """Returns whether the server at an address other than the node's own may be taken for that node."""
         ...
 
     def answer(self, asker: NodeId, challenge: int) -> Claim:
-        """Answers a question."""
+        """Returns this node's claim, for a peer that asks whether this node was given a certain challenge."""
         ...
 
     def note_probe(self, host: str) -> None:

@@ -54,6 +54,7 @@ class Dialler:
     def __init__(
         self, keyring: Keyring, background: Background, prefer: Preference, gateway: int = 0
     ) -> None:
+        """`prefer` may restrict the protocols to one. `gateway` identifies this process, as in Hello."""
         self._keyring = keyring
         self._background = background
         self._gateway = gateway
@@ -80,6 +81,9 @@ class Dialler:
         """Connects to the peer, and exchanges the greeting. Raises PeerDownError.
 
         A handshake that times out doubles the time for the next call, so that even a very slow peer completes one.
+
+        It tries the protocol that the traffic prefers and then, with `may_fall_back`, the other one. The error is a
+        NoAnswerError unless the peer is certainly down. `on_stream` is called with each stream that the peer opens.
         """
         hello = Hello(self._keyring.name, peer, traffic, self._gateway)
         preferred = PREFERRED_MEDIUM[traffic]
@@ -87,7 +91,7 @@ class Dialler:
         if may_fall_back:
             media += [medium for medium in self._protocols if medium is not preferred]
         errors = []
-        is_certain = False
+        is_surely_down = False
         seconds = self._timeouts.pop(peer, GREETING_SECONDS)
         for medium in media:
             dial = self._protocols[medium]
@@ -100,13 +104,13 @@ class Dialler:
                 errors.append(f"{medium.value}: {error}")
                 # A firewall may reject UDP although the peer is running.
                 if medium is Medium.TCP or not self.may_use_tcp:
-                    is_certain = not isinstance(error, NoAnswerError)
+                    is_surely_down = not isinstance(error, NoAnswerError)
                 continue
             # mypy does not know that the timeout can end its block.
             errors.append(f"{medium.value}: no handshake in {seconds:.0f} s")  # type: ignore[unreachable]
             self._timeouts[peer] = min(2 * seconds, MAX_GREETING_SECONDS)
-        kind = PeerDownError if is_certain else NoAnswerError
-        raise kind("; ".join(errors))
+        error_class = PeerDownError if is_surely_down else NoAnswerError
+        raise error_class("; ".join(errors))
 
     def reset_timeout(self, peer: NodeId) -> None:
         """Forgets the handshakes that have timed out, because the peer is down rather than slow."""
@@ -126,7 +130,10 @@ class Dialler:
         return None
 
     async def ask(self, peer: NodeId, address: str, challenge: int) -> Claim | None:
-        """See AskNode. It waits for at most five seconds, and uses TCP for the reason given in `is_running_at`."""
+        """Asks the node at an address whether it was given `challenge`. Returns its claim, or None without an answer.
+
+        It waits for at most five seconds, and uses TCP, on which a closed port is known at once.
+        """
         hello = Hello(self._keyring.name, peer, Traffic.CALLS, question=challenge)
         claim = None
         with suppress(PeerDownError):
@@ -148,12 +155,18 @@ class Dialler:
         return ""
 
     async def _dial_tcp(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
+        """Returns a multiplexed connection over TCP, after the greeting. Raises PeerDownError."""
         tcp, tls = await self._connect_tcp(hello, address)
         return MuxLink(SocketPipe(tcp, tls), on_stream, dialled=True)
 
     async def _connect_tcp(
         self, hello: Hello, address: str, make_claim: MakeClaim | None = None, *, via: str = ""
     ) -> tuple[trio.SocketStream, TlsStream]:
+        """Connects by TCP, and completes the TLS handshake and the greeting. Raises PeerDownError.
+
+        `via` is a numeric form of the address, which saves a lookup. `make_claim` answers a challenge in place of the
+        dialler's own function.
+        """
         host, port = split_address(via or address)
         try:
             tcp = await _reach(trio.open_tcp_stream, host, port)
@@ -171,6 +184,7 @@ class Dialler:
         return tcp, stream
 
     async def _dial_quic(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
+        """Returns a multiplexed connection over QUIC, after the greeting. Raises PeerDownError."""
         host, port = split_address(address)
         path = await _reach(find_path, host, port)
         link = await dial_quic(self._keyring.credentials, path, self._background)

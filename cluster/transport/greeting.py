@@ -67,7 +67,7 @@ class HelloAnswer(msgspec.Struct, frozen=True):
 
 
 def unpack_hello(data_untrusted: bytes) -> Hello:
-    """Decodes a Hello. Raises GreetingError."""
+    """Decodes a Hello. Raises GreetingError for another protocol, another version or an unknown kind of traffic."""
     magic, version, traffic, cluster, caller, called, gateway = _HELLO.unpack(data_untrusted)
     if magic != _MAGIC:
         raise GreetingError("this is not storectl's peer protocol")

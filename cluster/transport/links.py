@@ -151,9 +151,10 @@ class Links:
         ]
 
     def probe(self, peer: NodeId, now: float) -> float:
-        """See Transport. It also pings the connections, since a PONG needs less work and less luck than a reply.
+        """Returns the latest time at which the peer has shown life on a connection, or minus infinity.
 
-        The connections of the peer's gateways do not count, because they stay in use if its storage process hangs.
+        A storage process also pings the connections, since a PONG needs less work and less luck than the reply to an
+        RPC. The connections of the peer's gateways do not count, because they stay in use if its storage process hangs.
         """
         alive_at = -math.inf
         for traffic in Traffic:
@@ -165,7 +166,11 @@ class Links:
         return alive_at
 
     def close_silent(self, peer: NodeId, since: float, now: float) -> None:
-        """See Transport.disconnect_silent. A gateway may just have had nothing to send, so it is pinged first."""
+        """Closes the connections to a peer that have received nothing since the time `since`.
+
+        A gateway may just have had nothing to send, so its connection is pinged first, and closed only if it stays
+        silent.
+        """
         for entry in self:
             if entry.peer != peer or entry.link.heard_at >= since:
                 continue
@@ -215,7 +220,11 @@ class Links:
         return not is_of_gateway or entry.link.open_streams > 0
 
     def _keep_alive(self, entry: LinkEntry, now: float) -> None:
-        """Pings a silent connection, or closes it if it has been silent for too long."""
+        """Pings a silent connection, or closes it if it has been silent for too long.
+
+        The limit is _SILENT_SWEEPS, because load can explain a long silence. It is only _LOST_SWEEPS if the same
+        process is heard on its other connection meanwhile.
+        """
         # Shards can keep a TCP connection silent for long. QUIC has no resets that would reveal a lost connection.
         must_keep_up = entry.traffic is Traffic.CALLS or entry.medium is Medium.QUIC
         if not entry.silent_sweeps:

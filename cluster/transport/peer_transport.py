@@ -58,6 +58,7 @@ class _Dial:
     error: PeerDownError = attrs.field(factory=lambda: PeerDownError("the node is stopping"))
 
     def finish(self, result: MuxLink | PeerDownError) -> None:
+        """Ends the attempt with a connection or an error, unless it has already ended."""
         if self.done.is_set():
             return
         if isinstance(result, PeerDownError):
@@ -92,7 +93,7 @@ class PeerTransport:
             is_gateway=bool(gateway),
         )
         self._pool = DedicatedPool(is_gateway=bool(gateway))
-        self._searching = set[NodeId]()
+        self._searching = set[NodeId]()  # peers whose other addresses are being tried
         self._dials: dict[Key, _Dial] = {}
         self._serving: tuple[Background, StreamHandler] | None = None
         self._dialler = Dialler(keyring, self._background, prefer, gateway)
@@ -116,7 +117,7 @@ class PeerTransport:
     async def open_stream(
         self, peer: NodeId, traffic: Traffic = Traffic.CALLS, size: int = 0
     ) -> CallStream:
-        """See Transport."""
+        """See Transport. Large shards get a dedicated connection if possible, and other streams are multiplexed."""
         if self._is_closed:  # services may outlive the transport during shutdown
             await trio.lowlevel.checkpoint()
             raise PeerDownError("the node is stopping")
@@ -176,11 +177,11 @@ class PeerTransport:
         self._acceptor.judge = judge
 
     async def ask(self, peer: NodeId, address: str, challenge: int) -> Claim | None:
-        """See AskNode."""
+        """Asks the node at an address whether it was given `challenge`. Returns its claim, or None if it is silent."""
         return await self._dialler.ask(peer, address, challenge)
 
     async def inquire(self, peer: NodeId, make_claim: MakeClaim) -> str:
-        """See Dialler.inquire."""
+        """Returns why the peer would refuse this process, or "" if it would accept it or does not answer."""
         return await self._dialler.inquire(peer, self._peers.address_of(peer) or "", make_claim)
 
     async def serve_joining(self, handler: JoinHandler) -> None:
@@ -205,6 +206,10 @@ class PeerTransport:
         return dial.link
 
     async def _run_dial(self, key: Key) -> None:
+        """Makes the attempt that `_dial` waits for, and then runs the connection until it ends.
+
+        After a failure, the peer's other addresses are tried in the background.
+        """
         peer, traffic = key
         dial = self._dials[key]
         entry = None
@@ -273,6 +278,7 @@ class PeerTransport:
     async def _run_accepted(
         self, link: MuxLink, hello: Hello, holder: Claimant | None, medium: Medium, address: str
     ) -> None:
+        """Runs a multiplexed connection that a peer has dialled, until it ends."""
         peer = hello.caller.node
         await self._run_link(
             LinkEntry(
@@ -288,6 +294,10 @@ class PeerTransport:
         )
 
     async def _run_link(self, entry: LinkEntry) -> None:
+        """Offers a connection to new streams, and runs it until it ends. Its dedicated connections end with it.
+
+        Tasks that are waiting for a dial to the same peer use this connection, even if the peer has dialled it.
+        """
         entry.link.is_cut = self.is_cut_off
         self._links.add(entry)
         dial = self._dials.get((entry.peer, entry.traffic))
@@ -301,6 +311,7 @@ class PeerTransport:
             self._pool.sweep(self._why_unlinked)
 
     async def _sweep(self) -> None:
+        """Sends keepalives and closes dead or idle connections every SWEEP_SECONDS, until cancelled."""
         while True:
             await trio.sleep(SWEEP_SECONDS)
             self._links.sweep(trio.current_time())
@@ -315,10 +326,11 @@ class PeerTransport:
     # -- dedicated connections
 
     async def _add_dedicated(self, peer: NodeId) -> DedicatedStream | None:
-        """Waits for another connection if shards travel over TCP, and the limits allow one.
+        """Dials dedicated connections until one is free, and returns it, or None if the multiplexer must be used.
 
-        The multiplexer would limit shards to one window for each round trip, and the queries of GETs would have to wait
-        behind them.
+        That is so if shards do not travel over TCP, if the limits allow no further connection, or if the dials take too
+        long. Waiting is worthwhile, because the multiplexer limits shards to one window for each round trip, and the
+        queries of GETs would queue behind them.
         """
         if self._links.find((peer, Traffic.SHARDS)) is None:
             await self._dial((peer, Traffic.SHARDS))
@@ -336,6 +348,7 @@ class PeerTransport:
         return stream
 
     async def _dial_dedicated(self, peer: NodeId, address: str) -> None:
+        """Dials one dedicated connection, and reports the result to the pool."""
         stream = None
         on_end = partial(self._pool.put, peer)
         try:
@@ -346,6 +359,7 @@ class PeerTransport:
                 self._pool.sweep(self._why_unlinked)
 
     def _why_unlinked(self, peer: NodeId, gateway: int) -> str:
+        """Returns why the dedicated connections of a process must end, or "" while its connection for shards is up."""
         entry = self._links.find_entry(peer, Traffic.SHARDS, gateway)
         is_linked = entry is not None and not entry.link.is_cut
         return "" if is_linked else f"the connection for shards to node {peer} has ended"
@@ -412,14 +426,16 @@ class PeerTransport:
     # -- incoming streams
 
     def _stream_callback(self, peer: NodeId) -> OnStream:
+        """Returns the function that a connection to `peer` calls with each stream that the peer opens."""
         return partial(self._accept_stream, peer)
 
     def _accept_stream(self, peer: NodeId, stream: PeerStream) -> None:
+        """Starts the handler for a stream that a peer has opened, or resets it if `serve` is not running."""
         if self._serving is None:
             self._background.start_soon(trio.aclose_forcefully, stream)
         else:
             background, handler = self._serving
-            background.start_soon(_handle, handler, peer, stream)
+            background.start_soon(_handle_stream, handler, peer, stream)
 
     # -- listening
 
@@ -438,11 +454,13 @@ class PeerTransport:
         self._background.start_soon(keep_all_running, services, self._emit)
 
     async def _serve_tcp(self, stream: trio.SocketStream) -> None:
+        """Serves an accepted TCP connection. An unexpected error is reported, and ends only that connection."""
         serve = partial(self._acceptor.serve_tcp, stream)
         await run_isolated(serve, task="a connection", emit=self._emit)
 
 
-async def _handle(handler: StreamHandler, peer: NodeId, stream: PeerStream) -> None:
+async def _handle_stream(handler: StreamHandler, peer: NodeId, stream: PeerStream) -> None:
+    """Runs the handler for a stream, and resets the stream if the handler has left it open."""
     try:
         await handler(peer, stream)
     finally:

@@ -47,7 +47,10 @@ class Progress:
         self._polled_at = self._alive_at = -math.inf
 
     def poll(self, counts: ByteCounts, now: float) -> float:
-        """Returns the time of the latest poll after which the peer has shown life, or minus infinity."""
+        """Takes the current counters, and returns a time after which the peer was alive, or minus infinity.
+
+        If the counters show life since the previous poll, that is the time of the previous poll.
+        """
         if shows_life(self._counts, counts):
             self._alive_at = self._polled_at
         self._counts = counts

@@ -37,7 +37,7 @@ class FairSlots(Generic[_Holder]):
         return len(self) < self._total or held < max(self._held.values())
 
     def acquire(self, host: str, holder: _Holder) -> None:
-        """Takes a slot for a client that `admits` has just allowed."""
+        """Takes a slot for a client that `admits` has just allowed. If none is free, it evicts another holder."""
         if len(self) >= self._total:
             victim = max(self._groups, key=lambda other: self._held[self._groups[other]])
             self.release(victim)

@@ -26,25 +26,33 @@ _RETRY_SECONDS: Final = 5.0  # after a dial has failed
 
 @attrs.define
 class _Peer:
+    """The dedicated connections that this process has dialled to one node."""
+
     streams: set[DedicatedStream] = attrs.field(factory=set)
     idle: list[DedicatedStream] = attrs.field(factory=list)  # most recently used last
-    dials: int = 0
+    dials: int = 0  # the number that are under way
     dial_ended: trio.Event = attrs.field(factory=trio.Event)
-    awaited_until: float = 0.0
-    retry_at: float = 0.0
+    awaited_until: float = 0.0  # the Trio time after which nobody waits for these dials
+    retry_at: float = 0.0  # no dial begins before this time, because one has failed
 
 
 class DedicatedPool:
     """The dedicated connections that this process has dialled, and those that it has accepted."""
 
     def __init__(self, *, is_gateway: bool) -> None:
-        """The connections that a gateway accepts belong to those of its storage process, so `sweep` does not know."""
+        """In a gateway, `sweep` closes accepted connections only when they are idle.
+
+        They depend on multiplexed connections of the storage process, which the gateway does not see.
+        """
         self._is_gateway = is_gateway
         self._peers: dict[NodeId, _Peer] = {}
         self.accepted: dict[DedicatedStream, tuple[NodeId, int]] = {}  # with node and Hello.gateway
 
     def take(self, node: NodeId) -> DedicatedStream | None:
-        """Starts an RPC on an idle connection. The most recently used one has the largest congestion window."""
+        """Starts an RPC on an idle connection, or returns None if there is none.
+
+        It takes the most recently used one, which has the largest congestion window.
+        """
         peer = self._peers.get(node)
         while peer is not None and peer.idle:
             stream = peer.idle.pop()
@@ -98,7 +106,7 @@ class DedicatedPool:
         return ended.is_set()
 
     def poll_progress(self, node: NodeId, now: float) -> float:
-        """Returns the latest result of Progress.poll among the connections to and from a node."""
+        """Returns the latest time at which the node has shown life on a dedicated connection, or minus infinity."""
         streams = [stream for stream, (peer, _) in self.accepted.items() if peer == node]
         if node in self._peers:
             streams += self._peers[node].streams
@@ -122,6 +130,7 @@ class DedicatedPool:
 
 
 def _expire(stream: DedicatedStream, reason: str, used_since: float) -> None:
+    """Closes a connection if there is a `reason`, or if it has been idle since before the time `used_since`."""
     if reason:
         stream.disconnect(reason)
     elif not stream.is_in_use and stream.idle_since < used_since:

@@ -37,7 +37,8 @@ class DedicatedStream(CallStream):
         self._incoming = tls.incoming
         self._outgoing = tls.outgoing
         self._has_input = tls.has_input
-        self._is_kept = self._is_receiving = False
+        self._is_kept = False  # the connection stays open when the current RPC ends
+        self._is_receiving = False  # a task waits for the socket
         self._progress = Progress()
         self.is_in_use = False
         self.idle_since = trio.current_time()
@@ -102,6 +103,7 @@ class DedicatedStream(CallStream):
             self._end()
 
     def _write(self, data: memoryview) -> int:
+        """Writes what the socket takes without waiting, and returns the number of bytes."""
         try:
             return os.write(self._socket.fileno(), data)
         except BlockingIOError:
@@ -133,15 +135,15 @@ class DedicatedStream(CallStream):
             await self._receive_records(wait=True)
 
     async def fill(self, buffers: list[memoryview], on_bytes: OnBytes) -> Blob:
-        """See CallStream."""
+        """See CallStream. It decrypts directly into the buffers, so it never receives bytes beyond them."""
         self._check_open()
         read = self._tls.read
-        left = sum(map(len, buffers))
-        held = 0  # bytes of an incomplete record that OpenSSL has taken
+        missing_bytes = sum(map(len, buffers))
+        undecrypted = 0  # bytes of an incomplete record that OpenSSL has taken
         while buffers:
             buffer = buffers.pop()
             while buffer:
-                held += self._incoming.pending
+                undecrypted += self._incoming.pending
                 try:
                     # The type stubs do not know that read() returns a count when it is given a buffer.
                     count: int = read(RECORD_BYTES, buffer)  # type: ignore[assignment]
@@ -151,17 +153,21 @@ class DedicatedStream(CallStream):
                     raise self._lost(error) from error
                 if count > 0:
                     buffer = buffer[count:]
-                    left -= count
-                    held = 0
+                    missing_bytes -= count
+                    undecrypted = 0
                 elif count < 0:
-                    await self._receive_records(wait=False, expected=left - held)
+                    await self._receive_records(wait=False, expected=missing_bytes - undecrypted)
                     on_bytes(self._incoming.pending)
                 else:
                     raise self._lost("the peer has closed it")
         return b""
 
     async def _receive_records(self, *, wait: bool, expected: int = 0) -> None:
-        """Passes the next bytes from the socket to TLS. The peer is certain to send `expected` more bytes."""
+        """Passes the next bytes from the socket to TLS. The peer is certain to send `expected` more bytes.
+
+        With `wait`, it waits for the socket before the first read, which saves a system call if nothing has arrived
+        yet. Raises trio.BrokenResourceError.
+        """
         try:
             count = None if wait else self._read()
             while count is None:
@@ -174,12 +180,14 @@ class DedicatedStream(CallStream):
         self._incoming.write(_ciphertext[:count])
 
     def _read(self) -> int | None:
+        """Reads into the shared buffer. Returns the count, which is 0 at the end, or None if no bytes have come."""
         try:
             return os.readv(self._socket.fileno(), [_ciphertext])
         except BlockingIOError:
             return None
 
     async def _wait_readable(self, expected: int) -> None:
+        """Waits until the socket is readable. Raises an error if the RPC or the connection has ended meanwhile."""
         if self.broken:
             raise trio.BrokenResourceError(self.broken)
         is_for_rpc = self.is_in_use
@@ -208,6 +216,7 @@ class DedicatedStream(CallStream):
         return True
 
     def _end(self) -> None:
+        """Ends the current RPC. The connection is closed, unless `keep_connection` has been called."""
         if not self.is_in_use:
             return
         self.is_in_use = False
@@ -219,10 +228,12 @@ class DedicatedStream(CallStream):
         self._on_end(self)
 
     def _check_open(self) -> None:
+        """Raises Trio's error for a stream that is closed, or whose connection is broken."""
         if not self.is_in_use:
             raise trio.ClosedResourceError("the stream was closed")
         if self.broken:
             raise trio.BrokenResourceError(self.broken)
 
     def _lost(self, cause: object) -> trio.BrokenResourceError:
+        """Returns the error for a failed connection. If this side has closed it, that reason takes precedence."""
         return trio.BrokenResourceError(self.broken or f"the connection was lost: {cause}")

@@ -79,7 +79,7 @@ class _Numbering:
         self._lingering: frozenset[int] = frozenset()  # were open when this half began
 
     def take(self, open_streams: Iterable[int]) -> int:
-        """Returns the number for a new stream."""
+        """Returns the number for a new stream. `open_streams` are the numbers that are in use now."""
         while True:
             number = self.next
             self.next = (self.next + 2) % _NUMBERS
@@ -104,7 +104,9 @@ class Mux:
         self._latest = 0  # the number of the last stream that the peer has opened
         self._flows: dict[int, _Flow] = {}
         self._link = _Flow(LINK_WINDOW, LINK_WINDOW)
-        self._ours = self._theirs = 0  # open streams, by the side that opened them
+        # The numbers of open streams, by the side that opened them.
+        self._our_streams = 0
+        self._their_streams = 0
         self._partial = b""  # an incomplete header or control frame
         # The remaining length and the stream of a DATA frame that has arrived in part.
         self._data_left = 0
@@ -127,14 +129,14 @@ class Mux:
     @property
     def free_streams(self) -> int:
         """How many more streams the peer accepts."""
-        return self._max_streams - self._ours
+        return self._max_streams - self._our_streams
 
     def open(self) -> int:
         """Opens a stream, and returns its number."""
         assert self.may_open
         number = self._numbering.take(self._flows)
         self._highest[self._parity] = max(self._highest[self._parity], number)
-        self._ours += 1
+        self._our_streams += 1
         self._flows[number] = _Flow(STREAM_WINDOW, REPLY_WINDOW)
         self._enqueue(Kind.OPEN, number)
         return number
@@ -175,6 +177,7 @@ class Mux:
         self._enqueue(Kind.PING, _LINK)
 
     def _return_credit(self, flow: _Flow, stream: int, count: int, window: int) -> None:
+        """Adds `count` bytes that were read, and sends a CREDIT once they make up a quarter of the `window`."""
         flow.unreported += count
         if flow.unreported >= window // 4:
             flow.granted += flow.unreported
@@ -182,21 +185,24 @@ class Mux:
             flow.unreported = 0
 
     def _enqueue(self, kind: Kind, stream: int, payload: bytes | memoryview = b"") -> None:
+        """Queues a frame for `take`, without copying its payload."""
         self._queue.append(_HEADER.pack(kind << 24 | len(payload), stream))
         if payload:
             self._queue.append(payload)
         self.queued += MUX_HEADER_BYTES + len(payload)
 
     def _remove_stream(self, stream: int) -> bool:
+        """Forgets a stream, and returns whether it was open."""
         if self._flows.pop(stream, None) is None:
             return False
         if self._is_ours(stream):
-            self._ours -= 1
+            self._our_streams -= 1
         else:
-            self._theirs -= 1
+            self._their_streams -= 1
         return True
 
     def _is_ours(self, stream: int) -> bool:
+        """Returns whether this side has opened the stream, which the parity of its number shows."""
         return stream & 1 == self._parity
 
     # -- receiving
@@ -216,7 +222,7 @@ class Mux:
         view = memoryview(data)
         size = len(data)
         while offset < size:
-            if self._data_left:
+            if self._data_left:  # the next bytes continue the payload of a DATA frame
                 kind = Kind.DATA
                 stream = self._data_stream
                 end = min(size, offset + self._data_left)
@@ -232,7 +238,7 @@ class Mux:
                     self._data_stream = stream
                     continue
                 end = offset + length
-                if end > size:
+                if end > size:  # the control frame is incomplete, and is parsed again later
                     offset -= MUX_HEADER_BYTES
                     break
             # Small payloads are copied, because a view would keep all of `data` in memory.
@@ -255,7 +261,7 @@ class Mux:
                 self._enqueue(Kind.PONG, _LINK)
             return True
         if kind is Kind.OPEN:
-            self._accept(stream)
+            self._accept_stream(stream)
             return True
         flow = self._flows.get(stream)
         if flow is None:
@@ -270,6 +276,7 @@ class Mux:
     def _apply_stream_frame(
         self, kind: Kind, stream: int, flow: _Flow, payload: bytes | memoryview
     ) -> None:
+        """Applies a DATA, CREDIT, END, CLOSE or RESET to an open stream. Raises MuxError."""
         if kind is Kind.DATA:
             flow.granted -= len(payload)
             if flow.granted < 0 or flow.has_peer_ended:
@@ -281,21 +288,22 @@ class Mux:
         else:
             self._remove_stream(stream)
 
-    def _accept(self, stream: int) -> None:
+    def _accept_stream(self, stream: int) -> None:
+        """Registers a stream that the peer opens. Raises MuxError if its number is invalid or there are too many."""
         has_wrapped = stream < _HALF <= self._latest
         is_next = stream > self._latest or has_wrapped
         if self._is_ours(stream) or not is_next or stream in self._flows:
             raise MuxError(f"stream {stream} may not be opened by the peer")
-        if self._theirs >= self._max_streams:
+        if self._their_streams >= self._max_streams:
             raise MuxError(f"more than {self._max_streams} streams at once")
-        self._theirs += 1
+        self._their_streams += 1
         self._latest = stream
         self._highest[stream & 1] = max(self._highest[stream & 1], stream)
         self._flows[stream] = _Flow(REPLY_WINDOW, STREAM_WINDOW)
 
 
 def _check_header(word: int, stream: int) -> tuple[Kind, int]:
-    """Validates a frame header, and returns the kind and the payload length."""
+    """Validates a frame header, and returns the kind and the payload length that its first `word` holds."""
     kind = _KINDS.get(word >> 24)
     length = word & 0xFFFFFF
     if kind is None:
@@ -313,6 +321,7 @@ def _check_header(word: int, stream: int) -> tuple[Kind, int]:
 
 
 def _add_credit(flow: _Flow, payload: bytes | memoryview, window: int) -> None:
+    """Applies the payload of a CREDIT frame. Raises MuxError if the credit would exceed the `window`."""
     (count,) = _CREDIT.unpack(payload)
     flow.credit += count
     if flow.credit > window:

@@ -40,9 +40,9 @@ class MuxLink:
         self._starved: dict[int, PeerStream] = {}  # streams that wait for credit or queue space
         self._writer = Waiter()  # wakes the writer task
         self._is_urgent = False  # whether anything other than CLOSE and RESET is queued
-        self._slots = trio.lowlevel.ParkingLot()
+        self._slots = trio.lowlevel.ParkingLot()  # tasks that wait to open a stream
         self._scope = trio.CancelScope()
-        self._reason = ""
+        self._reason = ""  # why the connection has ended; empty while it is up
         self.heard_at = trio.current_time()  # when bytes last arrived
         self._progress = Progress()
         self.is_cut = False  # drops all traffic; see PeerTransport.cut_off
@@ -114,9 +114,11 @@ class MuxLink:
             self._flush()
 
     def _may_flush(self) -> bool:
+        """Returns whether frames are queued, and the connection can take them now."""
         return self._mux.queued > 0 and not self.is_cut and self._pipe.is_ready
 
     def _flush(self) -> None:
+        """Writes all queued frames if that is possible, and wakes the streams that wait for room in the queue."""
         if self._may_flush():
             self._is_urgent = False
             self._pipe.write(self._mux.take())
@@ -127,7 +129,10 @@ class MuxLink:
                     stream.wake_sender()
 
     def _receive(self, data_untrusted: bytes) -> int:
-        """See Pipe.run. A protocol error closes the connection instead of raising."""
+        """Handles received bytes, and returns how many more are certain to follow.
+
+        A protocol error closes the connection instead of raising an exception.
+        """
         if self.is_cut or not self.is_up:
             return 0
         self.heard_at = trio.current_time()
@@ -143,6 +148,7 @@ class MuxLink:
         return self._mux.expected
 
     def _dispatch(self, frame: Frame) -> None:
+        """Passes a received frame to its stream, or creates the stream. The Mux has already validated the frame."""
         kind, number, payload = frame
         stream = self._streams.get(number)
         if kind is Kind.DATA and stream is not None:
@@ -150,7 +156,7 @@ class MuxLink:
         elif kind is Kind.OPEN:
             stream = self._streams[number] = PeerStream(self, number)
             self._on_stream(stream)
-        elif kind is Kind.CREDIT and not number:
+        elif kind is Kind.CREDIT and not number:  # credit for the whole connection
             for starved in list(self._streams.values()):
                 starved.wake_sender()
         elif stream is None:
@@ -173,17 +179,19 @@ class MuxLink:
             stream.abort("the peer has reset the stream")
 
     def _send_soon(self) -> None:
+        """Has the writer task send the queued frames at the end of this scheduler tick."""
         self._is_urgent = True
         self._writer.wake()
 
     def _free_slot(self) -> None:
+        """Wakes one task that waits in `open_stream`, because a stream has ended."""
         if self._slots:
             self._slots.unpark()
 
     # -- see Carrier
 
     def capacity(self, stream: PeerStream) -> int:
-        """See Carrier."""
+        """See Carrier. The stream's credit and the room in the send queue both limit it."""
         queued = self._mux.queued
         capacity = min(self._mux.credit(stream.number), 2 * _QUEUE_BYTES - queued)
         if queued >= _QUEUE_BYTES:
@@ -193,7 +201,7 @@ class MuxLink:
         return capacity
 
     def send(self, stream: PeerStream, data: memoryview, *, end: bool) -> None:
-        """See Carrier."""
+        """See Carrier. A large write is sent at once, and a small one together with those of other streams."""
         at_once = self._mux.queued + len(data) >= _SMALL_BYTES
         if not at_once or self.is_cut or not self._pipe.is_ready:
             data = _immutable(data)  # it stays queued, and the caller may reuse its buffer
@@ -230,10 +238,12 @@ class MuxLink:
         self._drop(stream, Kind.RESET)
 
     def _drop(self, stream: PeerStream, kind: Kind) -> None:
+        """Closes or resets a stream. The frame may wait briefly, so that it shares a packet with the next RPC."""
         if self._forget(stream, kind):
             self._writer.wake()  # without marking the queue as urgent
 
     def _forget(self, stream: PeerStream, kind: Kind) -> bool:
+        """Removes a stream and queues its CLOSE or RESET, without sending it. Returns whether the stream was open."""
         is_known = self._streams.pop(stream.number, None) is not None
         if is_known:
             self._mux.close(stream.number, kind=kind)

@@ -98,6 +98,7 @@ class SocketPipe:
         return self._reason
 
     async def _read(self, receive: Callable[[bytes], int]) -> None:
+        """Passes the received bytes to `receive`, decrypted if there is TLS, until the connection is closed or lost."""
         socket = self._stream.socket
         tls = self._tls
         expected = 0
@@ -117,6 +118,7 @@ class SocketPipe:
             self.close(f"the connection was lost: {error}")
 
     async def _send_unsent(self, on_ready: Callable[[], None]) -> None:
+        """Sends the bytes that `write` could not, and calls `on_ready` each time that it has caught up."""
         try:
             while True:
                 while not self._unsent:

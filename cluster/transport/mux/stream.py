@@ -92,7 +92,7 @@ class PeerStream(CallStream, HalfCloseableStream):
     # -- called by the carrier
 
     def feed(self, data: bytes | memoryview) -> None:
-        """Handles received bytes."""
+        """Passes received bytes to the callback of `deliver`, or else buffers them. A closed stream discards them."""
         if self.is_closed or self._failure is not None:
             self._carrier.consumed(self, len(data))
         elif self._callback is not None:
@@ -189,11 +189,13 @@ class PeerStream(CallStream, HalfCloseableStream):
             self._is_sending = False
 
     def _begin_sending(self) -> None:
+        """Marks the stream as in use by a sender. Raises trio.BusyResourceError if it already is."""
         if self._is_sending:
             raise trio.BusyResourceError("another task is sending")
         self._is_sending = True
 
     def _check_sender(self) -> None:
+        """Raises Trio's error for a stream on which nothing more can be sent."""
         if self.is_closed or self.has_ended:
             raise trio.ClosedResourceError("nothing more can be sent")
         if self.broken or self.peer_stopped_reading:
@@ -249,11 +251,13 @@ class PeerStream(CallStream, HalfCloseableStream):
             raise trio.BrokenResourceError(self.broken)
 
     def _begin_receiving(self) -> None:
+        """Marks the stream as in use by a receiver. Raises trio.BusyResourceError if it already is."""
         if self._is_receiving:
             raise trio.BusyResourceError("another task is receiving")
         self._is_receiving = True
 
     def _pop_received(self, limit: int) -> bytes:
+        """Removes and returns up to `limit` buffered bytes, and gives the peer credit for them. There must be some."""
         received = self._received
         taken = [received.popleft()]
         size = len(taken[0])
@@ -287,6 +291,7 @@ class PeerStream(CallStream, HalfCloseableStream):
         self._carrier.close_stream(self)
 
     def _mark_closed(self) -> None:
+        """Wakes the stream's tasks and discards its unread bytes, whose credit goes back to the connection."""
         self.is_closed = True
         self._received.clear()
         unread = self._unread

@@ -78,6 +78,7 @@ class MutualTlsConnection(QuicConnection):
         return sum(len(stream.sender._buffer) for stream in self._streams.values())  # noqa: SLF001
 
     def _initialize(self, peer_cid: bytes) -> None:
+        """Extends the setup of the TLS state in aioquic, so that a server asks for the client's certificate."""
         super()._initialize(peer_cid)
         if not self.configuration.is_client:
             self.tls._request_client_certificate = True  # noqa: SLF001

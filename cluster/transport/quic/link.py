@@ -79,11 +79,13 @@ class QuicLink(Stream):
             raise PeerDownError(self.reason)
 
     def _end(self, reason: str) -> None:
+        """Records why the connection has ended, unless a reason is known already, and wakes the waiting tasks."""
         if not self.reason:
             self.reason = reason
             self._note_change()
 
     def _note_change(self) -> None:
+        """Wakes all tasks that wait for the handshake, for bytes of the greeting, or for the end."""
         changed = self._changed
         self._changed = trio.Event()
         changed.set()
@@ -209,7 +211,10 @@ class QuicLink(Stream):
         return datagrams
 
     def delay_ack(self, now: float) -> float | None:
-        """Delays the acknowledgement of a few datagrams. Returns the new `timer`, or None to flush at once."""
+        """Delays the acknowledgement of a few datagrams. Returns the new `timer`, or None to flush at once.
+
+        It is not delayed during the handshake or the close, after many bytes, or while our own bytes are held up.
+        """
         self._is_held_up = self._is_held_up and self.core.buffered > 0
         is_urgent = self.reason or self._is_held_up or self._unacknowledged >= self._ack_bytes
         if is_urgent or not self.is_established:
@@ -237,6 +242,7 @@ class QuicLink(Stream):
             self._on_ready()
 
     def _handle_event(self, event: events.QuicEvent, arrived: list[bytes]) -> None:
+        """Handles one of aioquic's events. Bytes of the stream are appended to `arrived`."""
         match event:
             case events.StreamDataReceived() if event.stream_id == _STREAM:
                 arrived.append(event.data)
@@ -254,6 +260,7 @@ class QuicLink(Stream):
                 self.close("the peer has reset the connection's stream")
 
     def _deliver(self, data: bytes) -> None:
+        """Passes received bytes to the multiplexer, or buffers them while the greeting is under way."""
         if self._receive is not None:
             self._receive(data)
             return

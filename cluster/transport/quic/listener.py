@@ -98,10 +98,12 @@ class QuicListener:
         return link
 
     def _evict(self, link: QuicLink) -> None:
+        """Closes a connection whose handshake has lost its slot to that of another client."""
         link.close("too many handshakes are in progress")
         self.forget(link)
 
     def _add_id(self, link: QuicLink, connection_id: bytes) -> None:
+        """Routes the datagrams with this connection id to the link, unless that has already been forgotten."""
         if link in self._links:
             self._by_id[connection_id] = link
             self._links[link].append(connection_id)

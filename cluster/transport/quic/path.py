@@ -55,6 +55,7 @@ class ProbeResponder:
         return self._validated.pop(address, None)
 
     def _cookie(self, address: Address) -> bytes:
+        """Returns eight bytes that only this server can compute for an address, and that it sends only there."""
         return hashlib.blake2b(repr(address).encode(), key=self._key, digest_size=8).digest()
 
 

@@ -55,6 +55,7 @@ class Pump:
         link.wake_sender()
 
     def _set_alarm(self, wake_at: float) -> None:
+        """Makes the timers run at the Trio time `wake_at`, but no sooner than _TIMER_SECONDS after their last run."""
         if wake_at < self._alarm.deadline:
             self._alarm.deadline = max(wake_at, self._earliest_alarm)
 
@@ -88,6 +89,7 @@ class Pump:
                 await trio.sleep_forever()
 
     def _read(self, router: Router) -> None:
+        """Passes the waiting datagrams to their connections, each of which then handles its events and replies once."""
         touched: set[QuicLink] = set()
         for _ in range(_MAX_READS):
             received = self.udp.receive()

@@ -115,6 +115,7 @@ class UdpSocket:
         return data, address
 
     def _remember_source(self, address: Address, source: bytes) -> None:
+        """Records the local address at which a peer has reached this socket, so that replies come from there."""
         if self._replies_from.get(address) != source:
             self._replies_from[address] = source
             if len(self._replies_from) > _MAX_REPLIES:
@@ -130,7 +131,7 @@ class UdpSocket:
             self._has_queued.set()
 
     def _try_send(self, data: bytes, address: Address) -> bool:
-        """Returns False if the socket's buffer is full."""
+        """Sends a datagram without waiting. Returns False if the buffer is full, and True if it is sent or lost."""
         try:
             if self._peer is not None:
                 self._socket.send(data)
@@ -167,6 +168,7 @@ def enlarge_buffers(opened: socket.socket) -> None:
 
 
 def _open(family: int) -> socket.socket:
+    """Returns a non-blocking UDP socket with large buffers, whose datagrams are never fragmented."""
     opened = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     enlarge_buffers(opened)
     if family == socket.AF_INET6:

@@ -36,6 +36,7 @@ def make_joining_context() -> ssl.SSLContext:
 
 
 def _make_context(protocol: int, names: list[str]) -> ssl.SSLContext:
+    """Returns a TLS 1.3 context that offers these ALPN `names`, and checks neither host names nor dates."""
     context = ssl.SSLContext(protocol)
     context.check_hostname = False
     context.verify_flags |= _NO_CHECK_TIME
@@ -45,6 +46,7 @@ def _make_context(protocol: int, names: list[str]) -> ssl.SSLContext:
 
 
 def _load(context: ssl.SSLContext, credentials: PeerCredentials) -> None:
+    """Makes a context present the node's certificate, and trust the cluster's certificate authorities."""
     context.load_verify_locations(cadata=b"".join(credentials.authorities).decode())
     with memory_file(credentials.certificate + credentials.key) as path:
         context.load_cert_chain(path)

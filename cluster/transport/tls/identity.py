@@ -269,6 +269,7 @@ def _read_request(request_untrusted: bytes) -> ec.EllipticCurvePublicKey:
 
 
 def _spki_hash(key: ec.EllipticCurvePublicKey) -> bytes:
+    """Returns the SHA-256 of a public key in the form of an X.509 SubjectPublicKeyInfo."""
     spki = key.public_bytes(
         serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
     )
@@ -287,6 +288,7 @@ def _find_issuer(leaf: x509.Certificate, anchors: Sequence[x509.Certificate]) ->
 
 
 def _read_name(leaf: x509.Certificate) -> PeerName:
+    """Returns the node that the only URI of a certificate names. Raises IdentityError."""
     try:
         names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         uris = names.get_values_for_type(x509.UniformResourceIdentifier)
@@ -301,6 +303,7 @@ def _read_name(leaf: x509.Certificate) -> PeerName:
 def _builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, now_ms: int, days: int
 ) -> x509.CertificateBuilder:
+    """Begins a certificate for `key` that is valid from SLACK before `now_ms` until `days` after it."""
     now = _EPOCH + dt.timedelta(milliseconds=now_ms)
     return (
         x509.CertificateBuilder()
@@ -315,6 +318,7 @@ def _builder(
 
 
 def _key_usage(**allowed: bool) -> x509.KeyUsage:
+    """Returns the KeyUsage extension that allows only the given uses."""
     names = (
         "digital_signature",
         "content_commitment",
@@ -334,6 +338,7 @@ def _is_p256(key: object) -> TypeGuard[ec.EllipticCurvePublicKey]:
 
 
 def _load_certificate(pem: bytes) -> x509.Certificate:
+    """Parses a certificate from PEM. Raises IdentityError."""
     try:
         return x509.load_pem_x509_certificate(pem)
     except ValueError as error:
@@ -341,6 +346,7 @@ def _load_certificate(pem: bytes) -> x509.Certificate:
 
 
 def _load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
+    """Parses an unencrypted private key from PEM. Raises IdentityError unless it is an elliptic-curve key."""
     try:
         key = serialization.load_pem_private_key(pem, None)
     except (ValueError, TypeError) as error:
@@ -355,6 +361,7 @@ def _pem(certificate: x509.Certificate) -> bytes:
 
 
 def _pack_key(key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Encodes a private key as unencrypted PEM."""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )

@@ -57,6 +57,10 @@ class Keyring:
         return name
 
     def _check_key(self, name: PeerName, certificate: bytes) -> None:
+        """Raises IdentityError unless a certificate (DER) has the key that the layout pins for its node.
+
+        If no key is pinned under the certificate's authority, any key is accepted, but only from the newest authority.
+        """
         trusted = self.credentials.authorities
         issuer = self.credentials.find_issuer(certificate) if len(trusted) > 1 else trusted[0]
         pinned = self._peers.pinned_key(name.node, fingerprint(issuer))

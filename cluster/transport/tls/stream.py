@@ -106,7 +106,7 @@ class TlsStream(Stream):
         return bool(self.incoming.pending or self.session.pending())
 
     def _read(self, limit: int) -> bytes:
-        """Decrypts the complete records that have arrived."""
+        """Decrypts up to `limit` bytes of the complete records that have arrived. Raises trio.BrokenResourceError."""
         pieces = []
         size = 0
         try:
@@ -129,6 +129,7 @@ class TlsStream(Stream):
         return bool(data)
 
     async def _flush(self) -> None:
+        """Sends the records that the TLS session has produced."""
         await self._transport.send_all(self.outgoing.read())
 
     async def aclose(self) -> None:

@@ -60,7 +60,7 @@ def test_frames_in_any_order_are_accepted_or_refused(frames):
                 pass
     except MuxError:
         pass
-    assert mux._ours + mux._theirs == len(mux._flows)
+    assert mux._our_streams + mux._their_streams == len(mux._flows)
 
 
 def test_a_peer_cannot_send_more_than_was_granted():
@@ -79,7 +79,7 @@ def test_a_peer_cannot_open_more_streams_than_allowed():
         peer.open()
     assert not peer.may_open
     assert len(list(mux.receive(peer.take()))) == MAX_STREAMS
-    peer._ours = 0
+    peer._our_streams = 0
     peer.open()
     with pytest.raises(MuxError, match="streams at once"):
         list(mux.receive(peer.take()))
