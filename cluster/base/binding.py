@@ -33,8 +33,12 @@ def bind_listeners(addresses: Sequence[_AddressInfo], port: int) -> list[socket.
 
 
 def _bind_each(addresses: Sequence[_AddressInfo], port: int) -> list[socket.socket]:
+    """Listens at each address that this machine has. With port 0, all get the port that the first is given.
+
+    Raises OSError if none of the addresses exists here, or if one fails for another reason. No socket stays open then.
+    """
     sockets: list[socket.socket] = []
-    lacking: list[OSError] = []
+    unavailable: list[OSError] = []
     with ExitStack() as on_error:
         for address in dict.fromkeys(addresses):
             try:
@@ -42,16 +46,17 @@ def _bind_each(addresses: Sequence[_AddressInfo], port: int) -> list[socket.sock
             except OSError as error:
                 if error.errno not in _NO_SUCH_FAMILY:
                     raise
-                lacking.append(error)
+                unavailable.append(error)
             else:
                 port = sockets[0].getsockname()[1]
         if not sockets:
-            raise lacking[0]
+            raise unavailable[0]
         on_error.pop_all()
     return sockets
 
 
 def _bind(address: _AddressInfo, port: int) -> socket.socket:
+    """Returns a socket that listens at one address. An IPv6 socket does not accept IPv4 clients. Raises OSError."""
     family, kind, protocol, _, (host, _, *flow_and_zone) = address
     with ExitStack() as on_error:
         sock = on_error.enter_context(socket.socket(family, kind, protocol))

@@ -53,6 +53,7 @@ def spare_memory_bytes(root: Path = _ROOT) -> float:
 
 
 def _read_unreclaimable(cgroup: Path) -> int:
+    """Returns the bytes of a cgroup's memory that the kernel cannot simply drop, or 0 if that is unknown."""
     try:
         lines = (cgroup / "memory.stat").read_text().splitlines()
     except OSError:
@@ -63,7 +64,10 @@ def _read_unreclaimable(cgroup: Path) -> int:
 
 
 def require_memory_for_argon2(purpose: str, instead: str) -> None:
-    """Raises ConfigError if the memory limit at the first call is so low that a hash could end the process."""
+    """Raises ConfigError if the memory limit at the first call is so low that a hash could end the process.
+
+    The message names the `purpose` of the hash, and ends with `instead`, which is what else the operator can do.
+    """
     if _first_memory_bytes() < _ARGON2_LIMIT_BYTES:
         raise ConfigError(
             f"{purpose} needs a memory limit of at least {_ARGON2_LIMIT_BYTES >> 20} MiB: restart the node with "
@@ -73,6 +77,7 @@ def require_memory_for_argon2(purpose: str, instead: str) -> None:
 
 @functools.cache
 def _first_memory_bytes() -> int:
+    """Returns the memory limit as it was at the first call."""
     return memory_bytes()
 
 
@@ -87,7 +92,10 @@ def usable_cores(root: Path = _ROOT) -> int:
 
 
 def fitting_workers(cores: int, memory: int) -> int:
-    """Returns the default number of workers. With three or more cores, one is left for the storage process."""
+    """Returns the default number of workers. With three or more cores, one is left for the storage process.
+
+    `memory` is in bytes, and each worker needs _WORKER_BYTES of it.
+    """
     by_cores = cores if cores <= 2 else cores - 1
     by_memory = memory // _WORKER_BYTES
     return max(1, min(by_cores, by_memory, _MAX_DEFAULT_WORKERS))

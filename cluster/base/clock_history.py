@@ -51,7 +51,10 @@ class ClockHistory:
         self._set_changes(changes)
 
     def observe(self, hybrid_ms: int, wall_ms: int) -> None:
-        """Records a reading of both clocks. Do not call it while the wall clock is known to have gone back."""
+        """Records a reading of both clocks. Do not call it while the wall clock is known to have gone back.
+
+        A change of the offset by more than MAX_SKEW_MS is added to the history. Smaller changes are ignored.
+        """
         offset_ms = wall_ms - hybrid_ms
         last = self._forget_undone(wall_ms) or self.sample or ClockSample(hybrid_ms, offset_ms)
         step_ms = offset_ms - last.offset_ms
@@ -71,13 +74,13 @@ class ClockHistory:
 
         Nobody knows since when a clock was behind, so a correction applies to all times since the previous one.
         """
-        index = bisect_left(self.changes, hybrid_ms, key=lambda change: change.hybrid_ms)
-        if index < len(self.changes):
-            return hybrid_ms + self._corrected_offsets_ms[index]
+        next_change = bisect_left(self.changes, hybrid_ms, key=lambda change: change.hybrid_ms)
+        if next_change < len(self.changes):
+            return hybrid_ms + self._corrected_offsets_ms[next_change]
         return 0 if self.sample is None else hybrid_ms + self.sample.offset_ms
 
     def skipped_ms(self, since_wall_ms: int) -> int:
-        """Returns the sum of the corrections after a date."""
+        """Returns by how much the wall clock has been corrected forward in total since the date `since_wall_ms`."""
         return sum(
             change.step_ms
             for change in self.changes
@@ -85,7 +88,11 @@ class ClockHistory:
         )
 
     def _forget_undone(self, wall_ms: int) -> ClockSample | None:
-        """Forgets the history from the first correction that lies in the future, and returns the sample before it."""
+        """Forgets the corrections that the wall clock has since taken back, and all changes after them.
+
+        A correction has been taken back if the date that it led to is in the future again. Returns the sample from
+        before the first such correction, or None if there is none.
+        """
         if self._last_correction_ms <= wall_ms + MAX_SKEW_MS:
             return None
         index, undone = next(
@@ -97,7 +104,11 @@ class ClockHistory:
         return ClockSample(undone.hybrid_ms, undone.former_offset_ms)
 
     def _set_changes(self, changes: Sequence[OffsetChange]) -> None:
-        """Replaces the changes, and computes the offset that applies to the times before each."""
+        """Replaces the changes, and computes for each one the true offset of the hybrid times before it.
+
+        That is the offset at the time, plus the next correction of the wall clock. Corrections that follow each other
+        within SAME_JUMP_MS count as one.
+        """
         self.changes = tuple(changes)
         corrections = (change.wall_ms for change in changes if change.step_ms > 0)
         self._last_correction_ms = max(corrections, default=0)

@@ -75,6 +75,7 @@ class JumpDetector:
         """Starts with `offset_ms` as the offset of a correct wall clock."""
         self._expected_ms = offset_ms  # the trusted offset plus the pending jumps
         self._pending: list[ForwardJump] = []
+        # The offset near which the clock has stayed, and since when.
         self._stable_ms = offset_ms
         self._stable_since_ms = now_ms
 
@@ -91,6 +92,7 @@ class JumpDetector:
         self._pending = [jump for jump in self._pending if now_ms - jump.happened_ms < jump.size_ms]
         trusted_ms = self._expected_ms - self._pending_ms()
         if now_ms + offset_ms < FIRST_DATE_MS:
+            # The clock has not been set, which counts as a backward jump for as long as it lasts.
             known_ms = max(trusted_ms, FIRST_DATE_MS - now_ms)
             return ClockReading(offset_ms, offset_ms - known_ms)
 
@@ -100,6 +102,7 @@ class JumpDetector:
             # The first date that the node ever learns contradicts nothing, like the date at a start.
             self.accept(offset_ms, now_ms)
         elif offset_ms < trusted_ms - MAX_SKEW_MS:
+            # The clock has jumped back to before the trusted time.
             if stable_for_ms < min(trusted_ms - offset_ms, SETTLING_MS):
                 return ClockReading(offset_ms, offset_ms - trusted_ms)
             self.accept(offset_ms, now_ms)
@@ -152,9 +155,11 @@ class JumpDetector:
         ]
 
     def _pending_ms(self) -> int:
+        """Returns the total size of the forward jumps that are still in doubt."""
         return sum(jump.size_ms for jump in self._pending)
 
     def _add_jump(self, size_ms: int, now_ms: int) -> None:
+        """Records a forward jump. It is merged with the previous one if that is recent, or if there are too many."""
         self._expected_ms += size_ms
         if self._pending:
             is_same_jump = now_ms - self._pending[-1].happened_ms < SAME_JUMP_MS
@@ -168,7 +173,7 @@ class JumpDetector:
         while self._pending and back_ms > MAX_SKEW_MS:
             jump = self._pending.pop()
             back_ms -= jump.size_ms
-            if back_ms < -MAX_SKEW_MS:
+            if back_ms < -MAX_SKEW_MS:  # only a part of this jump is undone
                 self._pending.append(replace(jump, size_ms=-back_ms))
 
 
@@ -185,7 +190,10 @@ def is_confirmed(clock: ClockReading, others: Collection[ClockReading], nodes: i
 
 
 def find_common_jump_ms(clock: ClockReading, heard: Collection[ClockReading], nodes: int) -> int:
-    """Returns how far a majority of the `nodes` has jumped forward to the time of `clock`, or 0 if it has not."""
+    """Returns how far a majority of the `nodes` has jumped forward to the time of `clock`, or 0 if it has not.
+
+    `nodes` is the size of the cluster, and `heard` are the known readings. Of their jumps, the smallest is returned.
+    """
     sizes_ms = [
         other.jumped_ms for other in heard if other.jumped_ms > 0 and clock.agrees_with(other)
     ]
@@ -196,15 +204,19 @@ def judge_clock(clock: ClockReading, heard: Collection[ClockReading], now_ms: in
     """Returns the verdict on a clock. Its `doubt` is the end of the sentence "The clock ...".
 
     `heard` holds the readings of all known clocks, including this one. `now_ms` is steady time.
+
+    A clock is doubted if at least half of all clocks disagree with it, if it has not been set, or if it has jumped.
     """
     differences = sorted(
         clock.offset_ms - other.offset_ms for other in heard if not clock.agrees_with(other)
     )
     if 2 * len(differences) >= len(heard):
-        ahead_ms = differences[len(differences) // 2]
+        ahead_ms = differences[len(differences) // 2]  # the median
         others = "another node's" if len(differences) == 1 else "those of most nodes"
         direction = "ahead of" if ahead_ms > 0 else "behind"
-        doubt = f"is {_duration(ahead_ms)} {direction} {others}. Synchronize the clocks by NTP"
+        doubt = (
+            f"is {_format_duration(ahead_ms)} {direction} {others}. Synchronize the clocks by NTP"
+        )
         behind_ms = max(0, -differences[0], -clock.jumped_ms)
         # A COMPLIANCE retention that is far too long cannot be undone either.
         is_near = max(behind_ms, ahead_ms) <= MAX_MARGIN_MS
@@ -219,14 +231,15 @@ def judge_clock(clock: ClockReading, heard: Collection[ClockReading], now_ms: in
     )
     size_ms = abs(clock.jumped_ms)
     if clock.jumped_ms > 0:
-        doubt = f"has jumped forward by {_duration(size_ms)}. {advice.format(_duration(size_ms))}"
+        doubt = f"has jumped forward by {_format_duration(size_ms)}. {advice.format(_format_duration(size_ms))}"
         return ClockVerdict(doubt, size_ms, 0)
-    waiting = _duration(min(size_ms, SETTLING_MS))
-    doubt = f"has jumped back by {_duration(size_ms)}. {advice.format(waiting)}"
+    waiting = _format_duration(min(size_ms, SETTLING_MS))
+    doubt = f"has jumped back by {_format_duration(size_ms)}. {advice.format(waiting)}"
     return ClockVerdict(doubt, None, size_ms if size_ms <= MAX_MARGIN_MS else None)
 
 
-def _duration(ms: int) -> str:
+def _format_duration(ms: int) -> str:
+    """Formats the magnitude of a time in the largest unit in which it rounds to at least 2."""
     for unit, length in _UNITS:
         if abs(ms) >= 1.9 * length:
             return f"{abs(ms) / length:.0f} {unit}"

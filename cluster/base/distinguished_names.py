@@ -45,6 +45,10 @@ def is_lookalike(text: str) -> bool:
 
 
 def _respell(text: str, spell: Callable[[str], str]) -> str:
+    """Parses a distinguished name, and formats it again with `spell` applied to each value. Raises ConfigError.
+
+    Attribute types are put in lower case, and the pairs of a relative name with several values are sorted.
+    """
     invalid = ConfigError(
         f"{text[:80]!r} is not a distinguished name such as cn=staff,ou=groups,dc=example,dc=com"
     )
@@ -75,8 +79,10 @@ def fold_case(value: str) -> str:
 
 
 def _unescape(escape: re.Match[bytes]) -> bytes:
+    """Returns the byte for which an escape stands. The backslash is followed by two hex digits or by the byte."""
     return bytes.fromhex(escape[1].decode()) if len(escape[1]) == 2 else escape[1]
 
 
 def _escape(value: str) -> str:
+    """Escapes the characters of a value that have a meaning in a distinguished name."""
     return _SPECIAL.sub(r"\\\g<0>", value).replace("\0", r"\00")

@@ -14,7 +14,7 @@ class DecayingSum:
         self._added_at = -math.inf
 
     def read(self, now: float) -> float:
-        """Returns the sum."""
+        """Returns the sum as it has decayed by the time `now`."""
         return self._sum * math.exp((self._added_at - now) / self._seconds)
 
     def add(self, amount: float, now: float) -> None:
@@ -32,6 +32,6 @@ class Patience:
         self._most_seconds = most_seconds
 
     def add(self, delay_seconds: float) -> None:
-        """Records how long an answer took."""
+        """Records how long an answer took. A slow one raises `seconds` at once, and fast ones lower it gradually."""
         wanted = min(self._factor * delay_seconds, self._most_seconds)
         self.seconds = max(self._least_seconds, _DECAY * self.seconds, wanted)

@@ -38,6 +38,7 @@ class EventBus:
                     self(TaskFailed(task=f"a consumer of {type(event).__name__}", error=error))
 
     def _find_consumers(self, kind: type) -> tuple[Callable[[Any], None], ...]:
+        """Returns the consumers of a class of events, in order of subscription. The result is cached."""
         consumers = self._consumers.get(kind)
         if consumers is None:
             consumers = tuple(

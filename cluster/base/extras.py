@@ -33,5 +33,5 @@ def advise_extra(extra: str, distribution: str = "storectl", prefix: str = sys.p
 
 
 def _was_installed_by_uv(package: importlib.metadata.Distribution) -> bool:
-    """The environments that uv creates have no pip."""
+    """Returns whether uv has installed the package, in which case the environment may have no pip."""
     return (package.read_text("INSTALLER") or "").strip() == "uv"

@@ -36,12 +36,18 @@ _MULTIPLES = {_USER: 24, _ADDRESS: 12, _BUCKET: 6, _KEY: 3}
 
 @attrs.define(eq=False)
 class _Claim:
+    """A request for `size` units that waits for its turn."""
+
     requester: Requester
     size: int
     granted: trio.Event = attrs.field(factory=trio.Event)
 
     def list_places(self) -> list[tuple[_Group, Hashable]]:
-        """Returns each line in which the claim stands, from the outermost, with the member that represents it there."""
+        """Returns the lines in which the claim waits, from the outermost, as pairs of a group and its member there.
+
+        Each group has a line of its subgroups: everybody has one of users, a user has one of addresses, and so on. The
+        line of a key holds the claims themselves.
+        """
         path = (*self.requester, self)
         return [(path[:length], member) for length, member in enumerate(path)]
 
@@ -71,7 +77,7 @@ class FairBudget:
 
     def try_acquire(self, requester: Requester, size: int) -> bool:
         """Takes `size` units if that needs no wait, and returns whether it did."""
-        if self._lines:
+        if self._lines:  # others wait, so the request succeeds only if it gets the turn at once
             claim = _Claim(requester, size)
             self._enter(claim, goes_first=False)
             if not claim.granted.is_set():
@@ -140,6 +146,7 @@ class FairBudget:
                 return
             if claim.size > free and self.used:  # a claim above the limit must be alone
                 return
+            # The claim's groups have had their turn, and go to the end of their lines.
             for group, member in claim.list_places():
                 self._lines[group].move_to_end(member)
             self._leave(claim)
@@ -158,10 +165,15 @@ class FairBudget:
         return None
 
     def _may_grow(self, group: _Group, size: int, left: int) -> bool:
+        """Returns whether a group may take `size` more units, if `left` units would then remain free.
+
+        A group that holds nothing always may.
+        """
         held = self._held.get(group)
         return held is None or held + size <= _MULTIPLES[len(group)] * left
 
     def _add(self, requester: Requester, size: int) -> None:
+        """Charges `size` units to the requester and all its groups. A negative size returns units."""
         self.used += size
         for length in _MULTIPLES:
             group = requester[:length]
@@ -171,6 +183,7 @@ class FairBudget:
                 self._held[group] = held
 
     def _enter(self, claim: _Claim, *, goes_first: bool) -> None:
+        """Puts a claim into the lines of all its groups, and grants it at once if that is possible."""
         for group, member in claim.list_places():
             line = self._lines.setdefault(group, OrderedDict())
             line.setdefault(member)
@@ -179,6 +192,7 @@ class FairBudget:
         self.grant_waiting()
 
     def _withdraw(self, claim: _Claim) -> None:
+        """Gives up a claim. If it has been granted meanwhile, its units are returned."""
         if claim.granted.is_set():
             self._add(claim.requester, -claim.size)
         else:
@@ -186,6 +200,7 @@ class FairBudget:
         self.grant_waiting()
 
     def _leave(self, claim: _Claim) -> None:
+        """Removes a claim from its line, and each group whose line that empties from the line of its parent."""
         for group, member in reversed(claim.list_places()):
             del self._lines[group][member]
             if self._lines[group]:

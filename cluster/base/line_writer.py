@@ -60,6 +60,7 @@ class LineWriter:
         self._thread.join(seconds)
 
     def _run(self) -> None:
+        """Writes the queued lines in the thread, each batch followed by a report of any losses, until `close`."""
         lost = 0
         while True:
             with self._changed:

@@ -30,5 +30,6 @@ async def wait_for_bytes(sock: trio.socket.SocketType, expected: int) -> None:
 
 
 def _set_mark(sock: trio.socket.SocketType, size: int) -> None:
+    """Sets the number of bytes that must have arrived before the socket counts as readable."""
     with suppress(OSError):  # another task has closed the socket
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)

@@ -68,12 +68,18 @@ class Meter:
         return f"storectl_{self.name}"
 
     def name_labels(self, node_name: str, values: LabelValues) -> dict[str, str]:
-        """Returns the labels of an exported series. Bytes of a path that are not UTF-8 would spoil the whole export."""
+        """Returns the labels of an exported series by name, including that of the node.
+
+        Bytes of a path that are not UTF-8 are replaced, because they would spoil the whole export.
+        """
         valid = (value.encode(errors="replace").decode() for value in values)
         return {"node": node_name, **dict(zip(self.labels, valid, strict=True))}
 
     def find(self, series: dict[LabelValues, Numbers], labels: LabelValues) -> Numbers:
-        """Returns the numbers for these label values in a table of this family, and adds them if they are new."""
+        """Returns the numbers for these label values in a table of this family, and adds them if they are new.
+
+        Once the table has `limit` series, all new label values share one.
+        """
         if labels not in series and len(series) >= self.limit:
             labels = (OVERFLOW_LABEL,) * len(labels)
         return series.setdefault(labels, [0.0] * self.width)

@@ -92,6 +92,7 @@ def is_intruder(accepted: socket.socket) -> bool:
 
 
 def _listen_at_file(path: Path) -> socket.socket:
+    """Listens at a socket file of mode 0600. Raises OSError if the file system cannot make it private."""
     path.unlink(missing_ok=True)
     with _new_socket() as sock, _short_path(path) as name:
         sock.bind(name)
@@ -104,6 +105,7 @@ def _listen_at_file(path: Path) -> socket.socket:
 
 
 def _listen_in_abstract_namespace(path: Path) -> socket.socket:
+    """Listens under a random abstract name, and writes a regular file at the path that leads clients there."""
     token = secrets.token_hex(8)  # noqa: TID251 - the simulator has no sockets
     pointer = _Pointer(token, os.geteuid())
     path.unlink(missing_ok=True)
@@ -116,7 +118,10 @@ def _listen_in_abstract_namespace(path: Path) -> socket.socket:
 
 
 def _abstract_name(path: Path, pointer: _Pointer) -> str:
-    """Includes the identity of the directory, so that a copy of the directory does not lead to the same process."""
+    """Returns the name of the abstract socket for which the file at `path` stands.
+
+    It includes the identity of the directory, so that a copy of the directory does not lead to the same process.
+    """
     directory = path.parent.stat()
     return f"\0storectl-{pointer.token}-{directory.st_dev}-{directory.st_ino}"
 

@@ -20,6 +20,8 @@ _T = TypeVar("_T")
 
 @attrs.define(eq=False)
 class _Job:
+    """One call of `run`: the task that waits for the result, and the means to reach its event loop."""
+
     task: trio.lowlevel.Task | None  # None once it has stopped waiting
     loop: LoopCalls
 
@@ -65,6 +67,10 @@ class ThreadPool:
             await self._idle.park()
 
     def _submit(self, job: _Job, work: Callable[[], object]) -> None:
+        """Queues a job, and starts a thread unless the limit is reached.
+
+        If no thread can be started, the error is raised, unless a running thread has taken the job meanwhile.
+        """
         self._unfinished.add(job)
         with self._lock:
             self._queue[job] = work
@@ -72,7 +78,7 @@ class ThreadPool:
                 return
             self._threads += 1
         try:
-            trio.lowlevel.start_thread_soon(self._work, lambda ended: ended.unwrap())
+            trio.lowlevel.start_thread_soon(self._run_jobs, lambda ended: ended.unwrap())
         except (RuntimeError, MemoryError):
             with self._lock:
                 self._threads -= 1
@@ -87,7 +93,8 @@ class ThreadPool:
         self._forget(job)
         return True
 
-    def _work(self) -> None:
+    def _run_jobs(self) -> None:
+        """Runs queued jobs in a thread until there is none left, and hands each result to the event loop."""
         while True:
             with self._lock:
                 if not self._queue:
@@ -97,16 +104,19 @@ class ThreadPool:
             job.loop.soon(self._finish, job, outcome.capture(work))
 
     def _finish(self, job: _Job, result: outcome.Outcome[object]) -> None:
+        """Delivers the result of a job, on the Trio thread."""
         self._forget(job)
         _wake(job, result)
 
     def _forget(self, job: _Job) -> None:
+        """Stops counting a job as unfinished, and wakes `wait_idle` if it was the last."""
         self._unfinished.remove(job)
         if not self._unfinished and self._idle:
             self._idle.unpark_all()
 
 
 def _wake(job: _Job, result: outcome.Outcome[object]) -> None:
+    """Resumes the job's task with a result, unless it has stopped waiting."""
     if job.task is not None:
         task = job.task
         job.task = None

@@ -29,6 +29,7 @@ class LoopCalls:
                 self._token.run_sync_soon(self._call_all)
 
     def _call_all(self) -> None:
+        """Runs the callbacks that are queued now. Those that are added meanwhile wait for the next wake-up."""
         self._is_woken = False  # reset first, so that a callback added from now on wakes the loop
         for _ in range(len(self._calls)):
             call, arguments = self._calls.popleft()

@@ -99,7 +99,7 @@ def make_header(
     number: int,
     timeout_ms: int = 0,
 ) -> Header:
-    """Returns a header. `now` is the current value of the hybrid clock."""
+    """Returns a header with these fields (see Header). `now` is the current value of the hybrid clock."""
     return Header(cluster, epoch, source, now.hlc, now.logical, start, number, timeout_ms)
 
 
