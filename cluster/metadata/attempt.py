@@ -151,9 +151,8 @@ class Attempt:
         self._sent_accept: Accept | None = None
         self._result: AttemptEnd | None = None
         self._lacking_bodies: list[int] = []  # drives that asked for body rows
-        self._refused_for_now = (
-            NO_POSITIONS  # drives that have refused, but may accept another ballot
-        )
+        # The drives that have refused, but may accept another ballot.
+        self._refused_for_now = NO_POSITIONS
         # While the PREPARE is being sent, the step that sends the ACCEPT is deferred. See `_broadcast`.
         self._is_sending = False
         self._deferred_step: Step | None = None

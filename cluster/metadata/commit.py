@@ -44,6 +44,7 @@ from cluster.register.proposer import (
 )
 from cluster.register.records import BodyId, KeyState, Version
 
+# Returns all body rows of a state, given those of the operation, for a drive that lacks some. None means failure.
 ReadBodies = Callable[[KeyState, Mapping[BodyId, bytes]], Awaitable[Mapping[BodyId, bytes] | None]]
 Revise = Callable[[], Mutation | None]  # returns None to keep the mutation
 
@@ -88,21 +89,13 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
 
     async def run(
         self,
-        members_now: Callable[[], Members],
+        members_now: Callable[[], Members],  # the register's drives under the current layout
         operation: Operation,
         read_bodies: ReadBodies,
         early: EarlyPrepare | None = None,
         revise: Revise | None = None,
     ) -> Committed:
-        """Runs an operation, which cannot be cancelled after its first ACCEPT. Raises like RegisterClient.commit.
-
-        Args:
-            members_now: Returns the register's drives under the current layout. It is called for each attempt.
-            operation: The operation.
-            read_bodies: Returns all body rows of a state, given the operation's own, for a drive that lacks some.
-            early: A PREPARE that has already been sent, and that the first attempt continues.
-            revise: Called before each attempt. It may replace the mutation.
-        """
+        """Runs an operation, which cannot be cancelled after its first ACCEPT. See RegisterClient.commit."""
         try:
             members = members_now()
             _require_quorum(members)

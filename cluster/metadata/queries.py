@@ -29,9 +29,8 @@ from cluster.register.messages import (
 from cluster.register.proposer import newest_register
 from cluster.register.records import Register
 
-_SHARD_PATIENCE_SECONDS = (
-    0.5  # how long after the hedge a query still waits for replies with shards
-)
+# How long after the hedge a query still waits for replies with shards.
+_SHARD_PATIENCE_SECONDS = 0.5
 _AVOID_SECONDS = 2.0  # how long an overtaken drive is asked last
 _QUEUEING_SECONDS = 0.02  # if even the first reply usually takes so long, the disks limit the reads
 _HEDGE_FACTOR = 6  # a hedge waits for this multiple of the usual time to the first reply

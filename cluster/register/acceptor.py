@@ -126,6 +126,8 @@ class Acceptor:
 
     In every method, `held` is the drive's newest state of the row, durable or not, or CORRUPT. The drive must not send
     a reply until everything that the reply reveals is durable.
+
+    `bodies_held` are the ids of the body rows that the drive has for the register.
     """
 
     def __init__(self, control: Control, *, position: int, limits: Limits | None = None) -> None:
@@ -259,10 +261,7 @@ class Acceptor:
     def accept(
         self, message: Accept, held: Register | object, bodies_held: Collection[BodyId]
     ) -> WriteRow | Reply:
-        """Decides whether to accept a state. `bodies_held` are the body rows that this drive has for the register.
-
-        The result is the write that the drive must make, or the reply if there is nothing to write.
-        """
+        """Decides whether to accept a state. Returns the write that the drive must make, or else the reply."""
         # The condition only saves two calls in the usual case.
         if message.epoch != self.control.epoch or self.control.fences:
             refusal = self.check_epoch(message.epoch) or self._check_bucket(
@@ -302,9 +301,7 @@ class Acceptor:
         if outdated and self._has_former_code(message.row, outdated):
             return _FORMER_CODE
 
-        if (
-            promised != ballot
-        ):  # the drive has not seen the PREPARE, and accepting implies the promise
+        if promised != ballot:  # accepting implies the promise
             self._promise(message.row, ballot)
         self._corrupt.pop(message.row, None)
         held_names_data = bool(held.state.versions) and held.state.names_data
@@ -344,13 +341,10 @@ class Acceptor:
         *,
         changed: bool,
     ) -> WriteRow | MarkChosen | Reply:
-        """Decides whether to install a state that was copied from other drives.
+        """Decides whether to install a state that was copied from other drives. Returns the write, or else the reply.
 
         `changed` says whether the row has changed since `message.version`. This cannot be derived from `held`, because
         a purged row is indistinguishable from one that never existed.
-
-        `bodies_held` and the result are as for `accept`. If the drive has the state already, it at most marks it as
-        chosen.
         """
         refusal = self.check_epoch(message.epoch)
         if refusal is not None:
@@ -371,7 +365,7 @@ class Acceptor:
         may_install = message.chosen or holding.is_copying
         if ballot < held.ballot or not may_install:
             return Nack(held.ballot)
-        if ballot == held.ballot:
+        if ballot == held.ballot:  # the drive has the state, and may only lack the chosen flag
             if held.chosen or not message.chosen:
                 return Done()
             return MarkChosen(register=Register(ballot=ballot, state=held.state, chosen=True))

@@ -146,9 +146,8 @@ class Query(Wire, frozen=True, kw_only=True, tag=4):
     bucket_epoch: WireInt
     bodies: bool = False
     key_space: WireInt = -1
-    with_shards: bool = (
-        False  # also requests the shards of a small object, which saves a GET a round trip
-    )
+    # Also requests the shards of a small object, which saves a GET a round trip.
+    with_shards: bool = False
 
 
 class ReadBody(Wire, frozen=True, kw_only=True, tag=5):

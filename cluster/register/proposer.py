@@ -262,9 +262,8 @@ class Proposer:
             if read.is_met(others.bitmap):
                 del self._promises[lone]  # a whole quorum lacks the row, which outvotes the copy
             elif self._low > self.ballot:
-                return (
-                    self._retry()
-                )  # a drive has refused this ballot, but may promise a higher one
+                # A drive has refused this ballot, but may promise a higher one.
+                return self._retry()
             elif self._waits_for_all and not read.is_lost(unusable.bitmap):
                 self.wants_all = True
                 return None

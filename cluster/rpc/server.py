@@ -80,7 +80,28 @@ async def _refuse_forward(_peer: NodeId, _request: rpc.Forward) -> rpc.Forwarded
 
 
 class DriveServer:
-    """The RPC server of a node. Pass its `handle` method to Transport.serve."""
+    """The RPC server of a node. Pass its `handle` method to Transport.serve.
+
+    Args:
+        cluster: The id of this node's cluster.
+        node: The id of this node.
+        epoch: Returns the epoch of the layout in force.
+        drives: Returns the drives that this process has open. A gateway has none.
+        clock: The hybrid clock, into which the clock of every request is merged.
+        runtime: Provides the wall clock, and takes the events.
+        find_drive: Finds the drive for a request about shards. By default, it looks in `drives`.
+        is_member: Returns whether a node may send RPCs.
+        is_excluded: Returns whether a node must be told that it is excluded from the cluster.
+        on_newer: Called with each peer that has a newer layout.
+        on_ping: Called with each peer whose storage process pings this node.
+        jumped_ms: Returns how far this node's wall clock has jumped since it was last trusted.
+        may_be_copy: Returns whether this node suspects that it is a copy (see cluster.node.copy_suspicion).
+        load: Returns how busy this node is.
+        rumors_for: Returns the gossip for a peer that has the layout of the given epoch.
+        on_stop: Answers the announcement of a planned stop.
+        settings: The limits on incoming RPCs.
+        invalidate: Called with the names of system documents that have changed.
+    """
 
     def __init__(
         self,
@@ -104,28 +125,6 @@ class DriveServer:
         settings: ServingSettings | None = None,
         invalidate: Callable[[Sequence[bytes]], Awaitable[None]] | None = None,
     ) -> None:
-        """Creates the server.
-
-        Args:
-            cluster: The id of this node's cluster.
-            node: The id of this node.
-            epoch: Returns the epoch of the layout in force.
-            drives: Returns the drives that this process has open. A gateway has none.
-            clock: The hybrid clock, into which the clock of every request is merged.
-            runtime: Provides the wall clock, and takes the events.
-            find_drive: Finds the drive for a request about shards. By default, it looks in `drives`.
-            is_member: Returns whether a node may send RPCs.
-            is_excluded: Returns whether a node must be told that it is excluded from the cluster.
-            on_newer: Called with each peer that has a newer layout.
-            on_ping: Called with each peer whose storage process pings this node.
-            jumped_ms: Returns how far this node's wall clock has jumped since it was last trusted.
-            may_be_copy: Returns whether this node suspects that it is a copy (see cluster.node.copy_suspicion).
-            load: Returns how busy this node is.
-            rumors_for: Returns the gossip for a peer that has the layout of the given epoch.
-            on_stop: Answers the announcement of a planned stop.
-            settings: The limits on incoming RPCs.
-            invalidate: Called with the names of system documents that have changed.
-        """
         self._is_member = is_member
         self._on_newer = on_newer
         self._rumors_for = rumors_for
