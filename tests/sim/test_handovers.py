@@ -276,7 +276,7 @@ async def queues_that_move(rng, trace):
 
 
 def keeping_stale_rows():
-    return edited(Holdings.under, "stale.add(now)", "pass")
+    return edited(Holdings.under, "stale.add(partition)", "pass")
 
 
 @contextmanager

@@ -129,5 +129,5 @@ async def drive_that_returns(rng, trace, *, hears_that_it_left):
 def test_a_drive_that_returns_to_the_system_set_brings_nothing_back(hears_that_it_left):
     scenario = partial(drive_that_returns, hears_that_it_left=hears_that_it_left)
     simulate(scenario, seed=1)
-    with edited(Holdings.under, "stale.add(now)", "pass"):
+    with edited(Holdings.under, "stale.add(partition)", "pass"):
         find_violation(scenario, [1], "I31")
