@@ -37,22 +37,25 @@ _SMALL_UPLOADS = Requester("uploads", key=b"small")
 _WAITING = GaugeMeter("uploads_waiting", "Uploads that wait because the node is at its capacity.")
 
 
-class _Work(FairBudget):
-    """The bytes with which the drives are working, which are at most `most`."""
+class _WorkBudget(FairBudget):
+    """A budget for the bytes with which the drives are working. Its limit follows their recent throughput."""
 
-    def __init__(self, most: int, pool_requester: Requester) -> None:
+    def __init__(self, max_bytes: int, pool_requester: Requester) -> None:
         super().__init__(self._find_limit)
         self.pool_requester = pool_requester
-        self._most = most
+        self._max_bytes = max_bytes
         self._stored = DecayingSum(_WORK_SECONDS)
 
     def note_stored(self, size: int) -> None:
+        """Records that the drives have stored `size` bytes, which raises the limit and may admit waiting uploads."""
         self._stored.add(size, trio.current_time())
         self.grant_waiting()
 
     def _find_limit(self) -> int:
+        """Returns about as many bytes as were stored in the last _WORK_SECONDS, within fixed bounds."""
         stored = self._stored.read(trio.current_time())
-        return int(min(self._most, max(stored, _LEAST_SHARE * self._most)))
+        min_bytes = _LEAST_SHARE * self._max_bytes
+        return int(min(self._max_bytes, max(stored, min_bytes)))
 
 
 class UploadBudgets:
@@ -67,8 +70,8 @@ class UploadBudgets:
         self.incomplete = fixed_budget(pool.budget)
         self.streams = fixed_budget(_STREAMS)
         self.waiting = 0  # uploads that wait for a turn
-        self._large = _Work(pool.budget * 2 // 3, _LARGE_UPLOADS)  # parity needs the rest
-        self._small = _Work(_SMALL_BYTES, _SMALL_UPLOADS)
+        self._large = _WorkBudget(pool.budget * 2 // 3, _LARGE_UPLOADS)  # parity needs the rest
+        self._small = _WorkBudget(_SMALL_BYTES, _SMALL_UPLOADS)
 
     def open_ticket(self, size: int | None) -> "Ticket":
         """Returns the ticket for the current requester's upload of `size` bytes, which is None if unknown."""
@@ -77,18 +80,22 @@ class UploadBudgets:
 
 
 class Ticket:
-    """What one upload holds. The end of its `with` block releases all but its leases.
+    """The shares of the budgets that one upload holds. The end of its `with` block releases all but its leases.
 
-    Until the upload has begun, which is with its first lease, the methods that wait can raise OverloadedError.
+    An upload begins with its first lease. Until then it waits for at most MAX_WAIT_SECONDS in all, and the methods that
+    wait can raise OverloadedError. Afterwards it waits without a limit, so that no work is wasted.
+
+    A lease also starts a turn, unless one is running. During its turn, which ends after _TURN_BYTES or _TURN_SECONDS,
+    the upload goes ahead of the other waiting uploads of its client.
     """
 
-    def __init__(self, budgets: UploadBudgets, work: _Work) -> None:
+    def __init__(self, budgets: UploadBudgets, work: _WorkBudget) -> None:
         self._budgets = budgets
         self._work = work
         self._requester = current_requester()
         self._held: dict[FairBudget, int] = {}
-        self._patience = MAX_WAIT_SECONDS
-        self._turn_bytes = 0  # that are left
+        self._patience_seconds = MAX_WAIT_SECONDS  # how much longer it may wait
+        self._turn_bytes = 0  # what is left of the current turn
         self._turn_ends_at = 0.0
         self.are_drives_busy = False
 
@@ -100,10 +107,10 @@ class Ticket:
             budget.release(self._requester, size)
 
     async def hold_incomplete(self, size: int, whole: int) -> None:
-        """Waits until the upload may hold `size` of the `whole` bytes that it collects, and releases any others.
+        """Waits until the upload may hold `size` bytes outside a lease, and releases what it holds beyond that.
 
-        The second half of the budget is given out only in whole stripes. Otherwise it could fill up with stripes of
-        which none can be completed.
+        `whole` is the amount that it is collecting, usually a stripe. Once half of the budget is used, the upload must
+        take all of that at once. Otherwise the budget could fill up with stripes of which none can be completed.
         """
         budget = self._budgets.incomplete
         held = self._held.get(budget, 0)
@@ -137,17 +144,21 @@ class Ticket:
         self._held[self._work] = size
 
     async def lease(self, size: int, beside: int, *, charge: int) -> Lease:
-        """Waits until the drives may work on `charge` bytes, and then for a buffer. See Lease for its sizes."""
+        """Returns a buffer of `size` bytes for data, with `beside` further bytes for parity.
+
+        It first waits until the drives may work on another `charge` bytes, and then for the memory. Both are given back
+        when the last holder releases the lease.
+        """
         work = self._work
         pool = self._budgets.pool
         had_turn = self._has_turn
         await self._acquire(work, charge)
         try:
-            await pool.reserve(work.pool_requester, size + beside, seconds=self._patience)
+            await pool.reserve(work.pool_requester, size + beside, seconds=self._patience_seconds)
         except BaseException:
             work.release(self._requester, charge)
             raise
-        self._patience = math.inf
+        self._patience_seconds = math.inf
         if not had_turn:
             self._turn_bytes = _TURN_BYTES
             self._turn_ends_at = trio.current_time() + _TURN_SECONDS
@@ -168,21 +179,24 @@ class Ticket:
         self._work.release(self._requester, charge)
 
     async def _acquire(self, budget: FairBudget, size: int) -> None:
+        """Takes `size` bytes from a budget, and waits for them if necessary. See the class for the limits."""
         if self._has_turn:
             await budget.acquire(self._requester, size, goes_first=True)
             return
         if budget.try_acquire(self._requester, size):
             return
-        lines = self._budgets.incomplete, self._work
-        waiting_keys = sum(line.count_waiting(self._requester) for line in lines)
-        if self._patience < math.inf and waiting_keys >= MAX_WAITING_KEYS:
+        # A client that has many uploads waiting already gets no further ones, but those that have begun go on.
+        queues = (self._budgets.incomplete, self._work)
+        waiting_keys = sum(queue.count_waiting(self._requester) for queue in queues)
+        has_begun = self._patience_seconds == math.inf
+        if not has_begun and waiting_keys >= MAX_WAITING_KEYS:
             raise OverloadedError(f"{waiting_keys} uploads of this client are waiting")
         began = trio.current_time()
         self._budgets.waiting += 1
         _WAITING.add(1)
         try:
-            await budget.acquire(self._requester, size, seconds=self._patience)
+            await budget.acquire(self._requester, size, seconds=self._patience_seconds)
         finally:
             self._budgets.waiting -= 1
             _WAITING.add(-1)
-        self._patience = max(0.0, self._patience - (trio.current_time() - began))
+        self._patience_seconds = max(0.0, self._patience_seconds - (trio.current_time() - began))

@@ -78,7 +78,10 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
         return self.drives_of(partition_of(self.layout().mask, owner))
 
     def announce(self, bucket: Bucket, key: bytes, cause: Cause) -> Announcement | None:
-        """Returns the argument `announce` for the commit of a write, which is None if nobody follows it."""
+        """Returns what the commit of a write needs to tell others about it, or None if nobody follows the key.
+
+        These others are the subscribers of the change feed whose filters may match, and the observer in this process.
+        """
         observer = self.observers.get(bucket.name)
         if not bucket.subscriptions and observer is None:
             return None

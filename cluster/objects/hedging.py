@@ -66,12 +66,14 @@ class ReadTimes:
         It is left out of the percentiles, because these determine when reads are cancelled.
         """
         known = self._drives.get(drive)
+        # The true latency is at least `seconds`, so the sample may raise the mean, but not lower it.
         if known is None or seconds > known.mean:
             self._update_drive(drive, seconds, now)
         elif seconds >= self.delay:
-            known.read_at = now
+            known.read_at = now  # it was late again, so a slow drive stays slow
 
     def _update_drive(self, drive: DriveId, seconds: float, now: float) -> None:
+        """Adds a sample to a drive's moving average, and decides anew whether the drive is slow."""
         known = self._drives.get(drive)
         if known is None:
             known = self._drives[drive] = _Drive(seconds, now)

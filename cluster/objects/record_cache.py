@@ -50,7 +50,7 @@ class RecordCache:
     ) -> None:
         """Creates an empty cache. `counters_of` returns the write counters of a register; see WriteCounts.read."""
         self._read = read
-        self._left = budget
+        self._free_bytes = budget
         self._counters_of = counters_of
         # An int counts the reads of a key that is not cached yet.
         self._entries: OrderedDict[RowKey, _Entry | int] = OrderedDict()
@@ -63,8 +63,10 @@ class RecordCache:
         """
         counters = self._counters_of(ref)
         entry = self._find(ref.row)
-        if entry is not None and entry.counters == counters and not (shards and entry.lacks_shards):
-            return entry.reading
+        if entry is not None and entry.counters == counters:
+            is_complete = not (shards and entry.lacks_shards)
+            if is_complete:
+                return entry.reading
         reading = await self._read(ref, bodies=True, shards=shards)
         if counters is not None:
             self._admit(ref.row, _new_entry(counters, reading, with_shards=shards))
@@ -93,7 +95,7 @@ class RecordCache:
 
     def clear(self) -> None:
         """Drops all entries."""
-        self._left += sum(_cost_of(key, entry) for key, entry in self._entries.items())
+        self._free_bytes += sum(_cost_of(key, entry) for key, entry in self._entries.items())
         self._entries.clear()
 
     def _find(self, row: RowKey) -> _Entry | None:
@@ -110,20 +112,22 @@ class RecordCache:
             self._put(row, entry)
             return
         self._put(row, known + 1)
-        if _cost_of(row, entry) <= self._left:
+        if _cost_of(row, entry) <= self._free_bytes:
             self._put(row, entry)
             self._entries.move_to_end(row, last=False)  # the first to be evicted
 
     def _put(self, row: RowKey, entry: _Entry | int) -> None:
+        """Stores an entry, or a count of reads, as the most recently used. It evicts others to stay in the budget."""
         if row in self._entries:
-            self._left += _cost_of(row, self._entries.pop(row))
+            self._free_bytes += _cost_of(row, self._entries.pop(row))
         self._entries[row] = entry
-        self._left -= _cost_of(row, entry)
-        while self._left < 0:
-            self._left += _cost_of(*self._entries.popitem(last=False))
+        self._free_bytes -= _cost_of(row, entry)
+        while self._free_bytes < 0:
+            self._free_bytes += _cost_of(*self._entries.popitem(last=False))
 
 
 def _new_entry(counters: WriteCounters, reading: Reading, *, with_shards: bool = False) -> _Entry:
+    """Returns an entry with an estimate of its memory. `with_shards` says whether the read asked for shards."""
     state = reading.state
     cost = _VERSION_BYTES + sum(map(len, reading.bodies.values()))
     cost += sum(map(len, reading.shards.values()))

@@ -42,6 +42,7 @@ class SlowDownloads:
         self._due.pop(download, None)
 
     def _announce_due(self, now: float) -> bool:
+        """Starts the announcements that are due, and returns whether the ticker must keep running."""
         for download, due in self._due.items():
             if due <= now:
                 self._due[download] = now + _INTERVAL_SECONDS
@@ -50,9 +51,10 @@ class SlowDownloads:
 
 
 async def _announce(download: WatchedDownload) -> None:
-    if (found := download.locate_body()) is None:
+    """Asks each drive about its shard of the body that a download reads, which the drive counts as a read."""
+    if (located := download.locate_body()) is None:
         return
-    body, drives = found
+    body, drives = located
 
     async def tell(position: int) -> None:
         with suppress(DriveError):

@@ -79,6 +79,7 @@ def find_laggards(times: Sequence[BusyTime], *, fewest: int, needed: int) -> Pos
         needed: How many must remain for a body to keep the full code.
     """
     ordered = sorted(times)
+    # Each pass takes the `count` least busy drives as the standard, and tests whether all others lag far behind.
     for count in range(fewest, len(ordered)):
         others = ordered[:count]
         slower = ordered[count:]
@@ -96,9 +97,9 @@ def find_laggards(times: Sequence[BusyTime], *, fewest: int, needed: int) -> Pos
 class _Breaker:
     lag: float = 0.0  # a leaky bucket of the time in which the drive was a laggard
     lagged_at: float = -math.inf
-    hold: float = 0.0
+    hold: float = 0.0  # the seconds from the last opening to the first trial
     trial_at: float = 0.0  # when the next trial is due
-    closes_at: float = -math.inf
+    closes_at: float = -math.inf  # the breaker is open until then
 
 
 class SlowDrives:
@@ -125,7 +126,8 @@ class SlowDrives:
         if now < breaker.closes_at:
             breaker.closes_at = max(breaker.closes_at, now + _IDLE_SECONDS)
             return False
-        breaker.lag = max(0.0, breaker.lag - _LEAK * (now - seconds - breaker.lagged_at)) + seconds
+        seconds_without_lag = now - seconds - breaker.lagged_at
+        breaker.lag = max(0.0, breaker.lag - _LEAK * seconds_without_lag) + seconds
         breaker.lagged_at = now
         if breaker.lag < self._lag_seconds:
             return False
@@ -159,5 +161,6 @@ class SlowDrives:
 
 
 def _schedule_trial(breaker: _Breaker, time: float) -> None:
+    """Sets the time of the next trial, and keeps the breaker open until a write has had the chance to make it."""
     breaker.trial_at = time
     breaker.closes_at = time + _IDLE_SECONDS

@@ -46,7 +46,7 @@ BUGS = {
         attributes.change_attributes, "(unchanged, *is_current)", "(unchanged,)", UNEXPLAINED,
     ),
     "a deletion overtakes a lock": (object_lock.remove, "(*expect, unchanged)", "expect", UNEXPLAINED),
-    "a listing mixes two moments": (spilled_listing.read_versions, "spills == before", "True", UNEXPLAINED),
+    "a listing mixes two moments": (spilled_listing.read_versions, "spills == previous_spills", "True", UNEXPLAINED),
 }  # fmt: skip
 
 

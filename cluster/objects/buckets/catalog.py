@@ -135,16 +135,16 @@ class Buckets:
         """Creates a bucket. Raises ExistsError, CatalogFullError or UnavailableError."""
         await self._size_limit.admit(BUCKET_BYTES + len(attributes))
         record = BucketRecord(
-            BucketId(self._runtime.rng.randbytes(16)),
-            1,
-            False,
-            (0,),
-            self._runtime.wall_ms(),
-            owner,
-            attributes,
-            versioning,
-            quota,
-            creator,
+            bucket_id=BucketId(self._runtime.rng.randbytes(16)),
+            epoch=1,
+            deleting=False,
+            reserved=(0,),
+            created_ms=self._runtime.wall_ms(),
+            owner=owner,
+            attributes=attributes,
+            versioning=versioning,
+            quota=quota,
+            creator=creator,
         )
         try:
             await write_bucket(self._registers, name, record, Absent())
@@ -248,7 +248,11 @@ class Buckets:
     async def list(
         self, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
     ) -> Sequence[Bucket]:
-        """See Objects.list_buckets. Records that are not cached are read concurrently."""
+        """Returns up to `limit` buckets, sorted by name, whose names begin with `prefix` and follow `after`.
+
+        A scan yields the names and the ballots of their records. Only those that are not cached at that ballot are
+        read.
+        """
         buckets: dict[str, Bucket] = {}
 
         async def find(scanned: tuple[str, VersionOutline]) -> None:
@@ -265,7 +269,7 @@ class Buckets:
             await run_for_each(names, find, BUCKETS_AT_ONCE)
             if len(names) < wanted:
                 break
-            after = names[-1][0]
+            after, _ = names[-1]
         return [buckets[name] for name in sorted(buckets)]
 
     async def set_versioning(self, bucket: Bucket, versioning: Versioning) -> Bucket:
@@ -295,14 +299,22 @@ class Buckets:
     async def change_attributes(
         self, bucket: Bucket, change: Callable[[bytes], bytes], resubscribe: Resubscribe | None
     ) -> Bucket:
-        """See Objects.change_bucket. A new subscription begins a new epoch, for the reasons in `set_versioning`."""
+        """Replaces the attributes of a bucket by what `change` returns for them, and applies `resubscribe`, if any.
+
+        Running uploads must announce their writes to a new subscription, too. It therefore begins a new epoch, and is
+        followed by a fence, as in `set_versioning`. See Objects.change_bucket for the errors.
+        """
 
         def change_record(record: BucketRecord) -> BucketRecord:
             record = replace(record, attributes=change(record.attributes))
-            old = record.subscriptions or ()
-            if resubscribe is None or (new := resubscribe.apply(old)) == old:
+            if resubscribe is None:
                 return record
-            epoch = record.epoch if set(new) <= set(old) else next_bucket_epoch(record.epoch)
+            old = record.subscriptions or ()
+            new = resubscribe.apply(old)
+            if new == old:
+                return record
+            only_removes = set(new) <= set(old)
+            epoch = record.epoch if only_removes else next_bucket_epoch(record.epoch)
             return replace(record, subscriptions=new, epoch=epoch)
 
         record, era = await self._change_record(bucket, change_record)
@@ -322,20 +334,22 @@ class Buckets:
     async def _change_record(
         self, bucket: Bucket, change: Callable[[BucketRecord], BucketRecord]
     ) -> tuple[BucketRecord, int]:
-        """Changes a record in the three steps of this module's docstring. Returns it, and an era that began before."""
+        """Applies `change` to the record of a bucket, in the three steps of this module's docstring.
+
+        Returns the resulting record, and an era that began before it was read, as `_bucket` needs them. `change` may be
+        called several times. If it changes nothing, nothing is written.
+        """
         name = bucket.name
         for _ in range(_MAX_CHANGE_TRIES):
             await self.renew(bucket)  # finishes a deletion that it meets
             era = self._era
             record, version_ballot = await self._find(name)
             if record.bucket_id != bucket.bucket_id or record.deleting:
-                continue
+                continue  # the next `renew` raises if the bucket is gone
             # Concurrent changes share one mark, and the first to reach step 3 takes effect.
-            marked = (
-                record
-                if record.changing
-                else replace(record, epoch=record.epoch + 1, changing=True)
-            )
+            marked = record
+            if not record.changing:
+                marked = replace(record, epoch=record.epoch + 1, changing=True)
             changed = change(marked)
             if changed == marked:
                 return record, era
@@ -354,7 +368,10 @@ class Buckets:
         raise UnavailableError(f"bucket {name} is being changed")
 
     async def _fence(self, name: str, record: BucketRecord) -> None:
-        """Fences a bucket in all partitions at the epoch of its record. Raises QuorumError."""
+        """Makes the drives of all partitions refuse requests that rely on an earlier record of the bucket.
+
+        It tries again for as long as a failure comes with a newer layout. Raises QuorumError.
+        """
         registers = self._registers
         fence = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch)
         while True:
@@ -403,6 +420,7 @@ class Buckets:
         raise UnavailableError(f"bucket {bucket.name} is being changed")
 
     async def _find(self, name: str) -> tuple[BucketRecord, Ballot]:
+        """Reads a bucket's record and its ballot from a quorum. A bucket that is not found leaves the cache."""
         try:
             return await read_bucket(self._registers, name)
         except NotFoundError:

@@ -79,21 +79,28 @@ class Deletions:
     async def _remove_if_empty(
         self, name: str, record: BucketRecord, version_ballot: Ballot
     ) -> bool | None:
+        """Removes the record of an empty bucket, or takes the mark off any other. Returns the same as `finish`."""
         try:
             if await self._is_empty(name, record):
                 await self._flush_changes(record)
                 await self._remove(name, record, version_ballot)
                 return True
-            again = msgspec.structs.replace(
+            # The fence that `_is_empty` has raised stays, so the bucket continues in the next epoch.
+            restored = msgspec.structs.replace(
                 record, deleting=False, epoch=next_bucket_epoch(record.epoch)
             )
-            await write_bucket(self._registers, name, again, HeadIs(version_ballot=version_ballot))
+            await write_bucket(
+                self._registers, name, restored, HeadIs(version_ballot=version_ballot)
+            )
         except (PreconditionError, StaleBucketError):  # another node has finished it
             return await self._read_result(name, version_ballot)
         return False
 
     async def _is_empty(self, name: str, record: BucketRecord) -> bool:
-        """Fences and scans the bucket under one layout, and does so again if that has changed meanwhile."""
+        """Returns whether a bucket is empty, after making sure that no running write can change that.
+
+        The fence and the scan must use the same layout. If they fail because it has changed, both are repeated.
+        """
         while True:
             epoch = self._registers.layout().epoch
             try:
@@ -101,13 +108,13 @@ class Deletions:
             except CorruptRowError:
                 return False  # an unfinished deletion would block every request for the bucket
             except QuorumError:
-                await self._registers.read(
-                    record_ref(self._registers, name)
-                )  # it fetches a newer layout
+                # This fetches a newer layout, if there is one.
+                await self._registers.read(record_ref(self._registers, name))
                 if self._registers.layout().epoch == epoch:
                     raise
 
     async def _fence_and_scan(self, record: BucketRecord) -> bool:
+        """Makes the drives refuse writes from the current epoch of a bucket, and then returns whether it is empty."""
         registers = self._registers
         fence = Fence(bucket=record.bucket_id, bucket_epoch=next_bucket_epoch(record.epoch))
         cover = registers.directory.of_key_space(KeySpace.OBJECTS)
@@ -121,6 +128,7 @@ class Deletions:
             await flush_bucket(self._registers, record.bucket_id)
 
     async def _remove(self, name: str, record: BucketRecord, version_ballot: Ballot) -> None:
+        """Deletes the bucket's record, and then tells the drives that they may drop its rows."""
         registers = self._registers
         ref = record_ref(self._registers, name)
         await registers.commit(
@@ -137,14 +145,17 @@ class Deletions:
             await fence_cover(cover, dead, registers.timer)
 
     async def _read_result(self, name: str, version_ballot: Ballot) -> bool | None:
-        """Reads the outcome of a deletion from the register's op ring.
+        """Returns the outcome of a deletion that another node has finished, with the same values as `finish`.
 
-        If the ring still contains the write that began the deletion, it would also contain the removal.
+        The op ring lists the latest writes of the register. If it still contains the write that began the deletion, it
+        would also contain the removal.
         """
         ring = (await self._registers.read(record_ref(self._registers, name))).state.ring
         if any(applied.op_id == _removal_of(version_ballot) for applied in ring):
             return True
-        return False if any(applied.ballot == version_ballot for applied in ring) else None
+        if any(applied.ballot == version_ballot for applied in ring):
+            return False
+        return None
 
 
 def _removal_of(version_ballot: Ballot) -> OpId:

@@ -41,6 +41,7 @@ async def count_earlier_parts(
 
 
 async def _add_up_parts(objects: Objects, bucket: Bucket, info: UploadInfo) -> int:
+    """Returns the bytes with which the stored parts of an upload count towards a quota."""
     size = 0
     after = 0
     has_more = True
@@ -50,5 +51,5 @@ async def _add_up_parts(objects: Objects, bucket: Bucket, info: UploadInfo) -> i
         )
         for listed in parts:
             size += counted_bytes(info.key, listed.part.size, listed.part.attributes)
-        after = parts[-1].part.number if parts else after
+            after = listed.part.number
     return size

@@ -70,11 +70,16 @@ class _Account(_Reading):
 
 @attrs.define(eq=False)
 class _Tally(_Reading):
-    """The usage that counts towards one quota."""
+    """What this process knows about the usage that counts towards one quota.
+
+    The usage is read from the drives once a second, and this process adds its own writes in between. A commit that runs
+    during a read is "doubtful", because the drives may or may not have counted it yet. The true usage is therefore
+    between `least_used` and `most_used`.
+    """
 
     stored: Usage = NO_USAGE  # as read from the drives
     written: Usage = NO_USAGE  # by this process, since that read began
-    reserved: Usage = NO_USAGE
+    reserved: Usage = NO_USAGE  # by the running requests of this process
     arriving_bytes: int = 0  # of the unfinished uploads of other processes
     begun: Usage = NO_USAGE  # the sum of the reservations of all commits that have begun
     ended: Usage = NO_USAGE  # and of those that have ended
@@ -88,7 +93,7 @@ class _Tally(_Reading):
 
     @property
     def least_used(self) -> Usage:
-        """The same if the read has seen them all."""
+        """What is stored and what this process is about to store, if the read has seen all doubtful commits."""
         return self.most_used - self.doubtful
 
 
@@ -96,8 +101,8 @@ class _Tally(_Reading):
 class _Limit:
     """A quota that applies to a request."""
 
-    kind: str
-    name: str
+    kind: str  # of its holder: "bucket", "user" or "account"
+    name: str  # of its holder
     quota: Quota
     tally: _Tally
     read: Callable[[], Awaitable[None]]  # updates the tally
@@ -153,7 +158,11 @@ class _Reservation:
 
     @asynccontextmanager
     async def committing(self, added: Usage) -> AsyncIterator[None]:
-        """Reserves what the commit in the block will add. Raises as `refresh` and `check`."""
+        """Reserves what the commit in the block will add. Raises as `refresh` and `check`.
+
+        It also counts the commit as begun and as ended, from which a concurrent read learns that the commit is
+        doubtful.
+        """
         await self._resolve_doubt(added)
         self.grow(added)
         for limit in self.limits:
@@ -165,7 +174,11 @@ class _Reservation:
                 limit.tally.ended += added
 
     async def _resolve_doubt(self, added: Usage) -> None:
-        """Reads the usage again for as long as it depends on the doubtful commits whether `added` fits."""
+        """Returns as soon as `added` certainly fits, and raises as `check` does as soon as it certainly does not.
+
+        While the answer depends on the doubtful commits (see _Tally), it waits for them to end, and reads the usage
+        again.
+        """
         for attempt in range(1, _RECOUNTS + 1):
             self.check(added)
             if self._surely_fits(added):
@@ -176,6 +189,7 @@ class _Reservation:
         raise OverloadedError("other writes are competing for the rest of a quota")
 
     def _surely_fits(self, added: Usage) -> bool:
+        """Returns whether all quotas allow `added` even if the doubtful commits come on top of what was read."""
         try:
             for limit in self.limits:
                 check_quota(limit.kind, limit.name, limit.quota, limit.tally.most_used, added)
@@ -273,6 +287,7 @@ class Quotas:
         write = partial(
             self._registers.commit, ref, mutation, expect=(UploadOpen(upload_id=upload),)
         )
+        # None skips the check, because a part that is stored already must be counted even beyond the quota.
         known = EMPTY if is_new else None
         await self.commit(bucket, object_key(ref.row), mutation, write, known=known)
 
@@ -357,18 +372,20 @@ class Quotas:
                 limit.tally.users -= 1
 
     def _find_limits(self, bucket: Bucket, ledger: Ledger) -> list[_Limit]:
+        """Returns the quotas of a bucket, of its creator and of its account, as far as they are set."""
         owner = bucket.owner
         creator = bucket.creator
         limits = []
-        for kind, name, quota, key in (
+        for kind, name, quota, tally_key in (
             ("bucket", bucket.name, bucket.quota, bucket.bucket_id),
             ("user", creator, ledger.users.get(creator), (owner, creator)),
             ("account", owner, ledger.quota, (owner, None)),
         ):
             if quota:
-                tally = self._tallies.get(key)
+                tally = self._tallies.get(tally_key)
                 if tally is None:
-                    tally = self._tallies[key] = _Tally()
+                    tally = _Tally()
+                    self._tallies[tally_key] = tally
                 read = partial(self._read_tally, tally, bucket, kind)
                 limits.append(_Limit(kind, name, quota, tally, read))
         return limits
@@ -396,16 +413,18 @@ class Quotas:
             ledger = await self.find_ledger(bucket.owner)
             listed = ledger.list_buckets(bucket.creator if kind == "user" else None)
             buckets += [other for other in listed if other != bucket.bucket_id]
-        included = tally.written
+        written_before = tally.written
         ended_before = tally.ended
         counts = await read_usage(self._registers, buckets)
         # An upload is withdrawn before it is committed, so in this order it cannot count twice.
         tally.arriving_bytes = await self._unfinished.read_others(bucket.owner, set(buckets))
         tally.stored = stored_usage(add_counts(counts))
-        tally.written -= included
+        # The drives have counted all that was written before the read. What ran during the read is doubtful.
+        tally.written -= written_before
         tally.doubtful = tally.begun - ended_before
 
     def _prune(self) -> None:
+        """Forgets the expired readings that no request is using, at most once in _IDLE_SECONDS."""
         now = trio.current_time()
         if now - self._pruned_at > _IDLE_SECONDS:
             self._pruned_at = now

@@ -58,15 +58,22 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
         return bool(self.quota) or creator in self.users
 
     def agrees_with(self, bucket: Bucket) -> bool:
-        """Returns whether a bucket is counted if and only if a quota applies to it, and is listed if it is counted."""
+        """Returns whether the record of a bucket and this ledger are consistent with the quotas that apply to it.
+
+        A bucket is counted if its `quota` is not None, even if that sets no limit. It must be counted and listed here
+        if it has a limit of its own, or if its account or its creator has one. Otherwise it must not be counted.
+        """
         if bucket.quota or self.counts_for(bucket.creator):
             return bucket.quota is not None and bucket.bucket_id in self.buckets
         return bucket.quota is None
 
     def with_user_quota(self, name: str, quota: Quota) -> "Ledger":
         """Returns the ledger with a user's quota replaced. An unlimited quota removes the user's entry."""
-        users = {other: has for other, has in self.users.items() if other != name}
-        return msgspec.structs.replace(self, users=users | ({name: quota} if quota else {}))
+        users = dict(self.users)
+        users.pop(name, None)
+        if quota:
+            users[name] = quota
+        return msgspec.structs.replace(self, users=users)
 
     def with_buckets(self, buckets: Iterable[Bucket]) -> "Ledger":
         """Returns the ledger with entries for these buckets."""
@@ -81,7 +88,10 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
 
 
 def check_quota(kind: str, name: str, quota: Quota, used: Usage, added: Usage) -> None:
-    """Raises QuotaExceededError if `added` would exceed the quota. A write that adds nothing is never refused."""
+    """Raises QuotaExceededError if `added` would exceed the quota. A write that adds nothing is never refused.
+
+    `kind` and `name` describe the holder of the quota in the message. A limit of 0 means that there is none.
+    """
     size = used.bytes + added.bytes
     if quota.bytes and added.bytes > 0 and size > quota.bytes:
         raise QuotaExceededError(

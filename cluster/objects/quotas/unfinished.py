@@ -129,6 +129,7 @@ class UnfinishedUploads:
         return total
 
     def _is_due(self, upload: UnfinishedUpload, unreported_limit: float) -> bool:
+        """Returns whether the account has too many unreported bytes, or a report of this upload needs renewal."""
         if upload.account.unreported_bytes > unreported_limit:
             return True
         if not upload.reported_bytes:
@@ -142,11 +143,13 @@ class UnfinishedUploads:
             self._forget(upload)
 
     def _forget(self, upload: UnfinishedUpload) -> None:
+        """Drops the state of an account when the last of its uploads has ended."""
         upload.account.users -= 1
         if not upload.account.users:
             del self._accounts[upload.account.owner]
 
     async def _report(self, account: _Account) -> None:
+        """Replaces the report of this process by what it has received so far. The caller holds the account's lock."""
         if not self._process:
             self._process = self._runtime.rng.randbytes(8)
         now_ms = self._runtime.wall_ms()
@@ -179,6 +182,7 @@ class UnfinishedUploads:
 
 
 def _stop_counting(upload: UnfinishedUpload) -> None:
+    """Leaves an upload out of the future reports of its account. It may be called again."""
     account = upload.account
     if upload in account.uploads:
         account.uploads.remove(upload)

@@ -60,24 +60,36 @@ def upload_usage(key: bytes, upload: Upload | None) -> Usage:
 
 def usage_change(key: bytes, mutation: Mutation, base: KeyState) -> Usage:
     """Returns how the usage changes when a mutation is applied to the state `base` of a key."""
-    change = NO_USAGE
-    if isinstance(mutation, PutVersion | CompleteUpload):
-        replaced = None if mutation.named else find_version(base, None)
-        change = version_usage(key, mutation.version) - version_usage(key, replaced)
     match mutation:
-        case CompleteUpload(upload_id=upload_id) | AbortUpload(upload_id=upload_id):
-            change -= upload_usage(key, find_upload(base, upload_id))
+        case PutVersion():
+            return _adding_version(key, mutation, base)
+        case CompleteUpload(upload_id=upload_id):
+            ended = upload_usage(key, find_upload(base, upload_id))
+            return _adding_version(key, mutation, base) - ended
+        case AbortUpload(upload_id=upload_id):
+            return NO_USAGE - upload_usage(key, find_upload(base, upload_id))
         case OpenUpload(upload=upload):
-            change = upload_usage(key, upload)
+            return upload_usage(key, upload)
         case CountPart(added_bytes=added_bytes):
-            change = Usage(added_bytes)
+            return Usage(added_bytes)
         case DeleteVersion(version_id=version_id):
-            change -= version_usage(key, find_version(base, version_id))
-        case SetAttributes(version_ballot=version_ballot, attributes=attributes):
-            for old in (
-                version for version in base.versions if version.version_ballot == version_ballot
-            ):
-                change = Usage(counted_bytes(key, old.size, attributes), 1) - version_usage(
-                    key, old
-                )
-    return change
+            return NO_USAGE - version_usage(key, find_version(base, version_id))
+        case SetAttributes():
+            return _changing_attributes(key, mutation, base)
+        case _:
+            return NO_USAGE
+
+
+def _adding_version(key: bytes, mutation: PutVersion | CompleteUpload, base: KeyState) -> Usage:
+    """Returns the usage of a new version, less that of the null version if it replaces that."""
+    replaced = None if mutation.named else find_version(base, None)
+    return version_usage(key, mutation.version) - version_usage(key, replaced)
+
+
+def _changing_attributes(key: bytes, mutation: SetAttributes, base: KeyState) -> Usage:
+    """Returns the effect of new attributes, which is none unless a version has more metadata than data."""
+    for version in base.versions:
+        if version.version_ballot == mutation.version_ballot:
+            after = Usage(counted_bytes(key, version.size, mutation.attributes), 1)
+            return after - version_usage(key, version)
+    return NO_USAGE

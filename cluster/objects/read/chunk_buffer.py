@@ -32,7 +32,10 @@ class ChunkBuffer:
         return None if self._unsettled else self._buffer
 
     def take(self, shard: int) -> Lane | None:
-        """Returns a lane for the shard with this number in the code, or None if its read must allocate memory."""
+        """Returns a lane for the shard with this number in the code, or None if its read must allocate memory.
+
+        A data shard gets its own lane if that is free. Any other shard gets the last free one.
+        """
         if not self._free:
             return None
         number = shard if shard in self._free else self._free[-1]
@@ -42,7 +45,8 @@ class ChunkBuffer:
 
     def settle(self, lane: Lane | None) -> None:
         """Records that nothing writes into a lane from `take` any more."""
-        self._unsettled -= lane is not None
+        if lane is not None:
+            self._unsettled -= 1
 
     def give_back(self, lane: Lane | None) -> None:
         """Settles a lane whose read has found nothing, and lets another read take it."""

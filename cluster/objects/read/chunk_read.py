@@ -139,14 +139,17 @@ class ChunkRead:
         self._positions = context.layout().partition(partition).positions
         self._headers = [piece.shard(owner, position) for position in range(part.k + part.m)]
         self._lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
-        self._got: dict[int, Sequence[memoryview]] = {}
+        self._blocks: dict[int, Sequence[memoryview]] = {}  # that have arrived, by position
         self._times = context.read_times
         self._buffer = ChunkBuffer()
-        order = self._order = piece.positions
+        order = piece.positions
+        self._code_order = order  # the positions of the data shards, and then those of the parity
         nearest = order_by_distance(
             self._drives, [position for position in order if position < len(self._drives)]
         )
-        self._left_digests = self._rank(nearest, lost)
+        self._unasked_for_digests = self._rank(nearest, lost)
+        # For a small piece only the latency counts. A large one is read from the drives that deliver it first if the
+        # network is the limit, and otherwise from data shards, which need no decoding.
         if piece.held_bytes > SMALL_WORK and not lost:
             if predict_rate(self._drives, part.k) < math.inf:
                 size = sum(self._lengths)
@@ -154,10 +157,10 @@ class ChunkRead:
                 nearest = order_by_arrival(self._drives, nearest, size, now)
             else:
                 nearest = prefer_data_shards(self._drives, nearest, order[: part.k])
-        self._left = self._rank(nearest, lost)  # positions whose blocks have not been requested
-        self._open: set[int] = set()  # positions whose blocks are being read
+        self._unasked = self._rank(nearest, lost)  # positions whose blocks have not been requested
+        self._reading: set[int] = set()  # positions whose blocks are being read
         self._patience = 0.0  # the most that any of their links has asked for
-        self._open_digests: set[int] = set()
+        self._reading_digests: set[int] = set()
         self._digests: bytes | None = None
         self._missing: list[int] = []
         self._corrupt: set[int] = set()
@@ -175,11 +178,11 @@ class ChunkRead:
             *lost,
             *[position for position in nearest if drives[position].state not in ANSWERING],
         ]
-        has_all_shards = part.staged == (1 << len(drives)) - 1
+        staged = PositionSet(part.staged)
+        has_all_shards = staged == PositionSet.first(len(drives))
         if times.are_alike and has_all_shards and not lost:
             return list(nearest)
         now = trio.current_time()
-        staged = PositionSet(part.staged)
 
         def rank(position: int) -> tuple[bool, bool]:
             is_doubtful = position in lost or position not in staged
@@ -191,9 +194,9 @@ class ChunkRead:
         """Reads the first k shards sequentially, before `run` is called. This is slower, but spawns no tasks."""
         with trio.move_on_after(self._context.settings.stall_seconds):
             for _ in range(self._piece.part.k):
-                self._left.append(self._left.pop(0))  # if it stalls, `run` tries it last
-                await self._read(self._left[-1], None)
-                self._left.pop()
+                self._unasked.append(self._unasked.pop(0))  # if it stalls, `run` tries it last
+                await self._read(self._unasked[-1], None)
+                self._unasked.pop()
 
     async def read_digests(self) -> bytes:
         """Reads only the part's stripe digests. The piece must not be the whole part. Raises UnavailableError."""
@@ -220,15 +223,18 @@ class ChunkRead:
         try:
             await self._gather(k)
         except UnavailableError:
-            is_damaged = len(self._got) < k <= len(self._got) + len(self._corrupt)
-            if not is_damaged or len(self._piece.run) == 1:
+            lacks_only_corrupt = len(self._blocks) < k <= len(self._blocks) + len(self._corrupt)
+            if not lacks_only_corrupt or len(self._piece.run) == 1:
                 raise
             return await self._run_in_halves()
-        chosen = sorted(self._got, key=self._order.index)[:k]
-        work = partial(self._assemble, chosen)
+        chosen = sorted(self._blocks, key=self._code_order.index)[:k]
         # The decoder holds the GIL in a thread, too, and only hashing a chunk costs about as much as a thread hop.
-        small = sum(self._lengths) * k <= MEDIUM_WORK or chosen == list(self._order[:k])
-        plain = work() if small else await self._context.runtime.offload(work)
+        is_small = sum(self._lengths) * k <= MEDIUM_WORK
+        needs_no_decoding = chosen == list(self._code_order[:k])
+        if is_small or needs_no_decoding:
+            plain = self._assemble(chosen)
+        else:
+            plain = await self._context.runtime.offload(partial(self._assemble, chosen))
         if plain is None:
             plain = await self._search()
         for position in self._missing:
@@ -241,7 +247,7 @@ class ChunkRead:
         run = self._piece.run
         owner = self._headers[0].owner
         plain: Plain = []
-        self._got.clear()
+        self._blocks.clear()
         for half in (run[: len(run) // 2], run[len(run) // 2 :]):
             read = ChunkRead(self._context, owner, replace(self._piece, run=half), self._failures)
             stripes, self._digests = await read.run(self._digests)
@@ -253,7 +259,7 @@ class ChunkRead:
         """Searches for k shards that match the digests, after a shard had valid CRCs but wrong content."""
         await self._gather(len(self._headers))
         for chosen in islice(
-            combinations(sorted(self._got), self._piece.part.k), MOST_COMBINATIONS
+            combinations(sorted(self._blocks), self._piece.part.k), MOST_COMBINATIONS
         ):
             choice = list(chosen)
             plain = await self._context.runtime.offload(partial(self._assemble, choice))
@@ -265,83 +271,99 @@ class ChunkRead:
         raise CorruptError("the object is corrupt: its shards do not match its checksums")
 
     async def _gather(self, wanted: int) -> None:
-        """Reads the blocks of up to `wanted` positions, and the digests if they are needed.
+        """Reads until it has the blocks of `wanted` positions, and the digests if they are needed, or cannot get more.
+
+        A read that fails is replaced at once. Two timers deal with reads that do not answer. At `hedge_at`, one extra
+        read starts if the budget for hedging allows it. At `stalled_at`, which recurs, one starts in any case.
 
         Raises UnavailableError if it gets fewer than min(wanted, k) shards, or lacks the digests.
         """
         settings = self._context.settings
         needed = min(wanted, self._piece.part.k)
-        stall = max(settings.stall_seconds, min(self._times.slow_seconds, settings.stage_seconds))
-        begun = progress_at = trio.current_time()
+        stall_seconds = max(
+            settings.stall_seconds, min(self._times.slow_seconds, settings.stage_seconds)
+        )
+        begun = trio.current_time()
+        progress_at = begun
         hedge_at = begun + self._times.delay
-        stalled_at = begun + stall
+        stalled_at = begun + stall_seconds
         try:
             self._start(wanted)
-            while len(self._got) < wanted or self._lacks_digests:
-                if not self._open and not (self._lacks_digests and self._open_digests):
-                    break
+            while len(self._blocks) < wanted or self._lacks_digests:
+                awaits_digests = self._lacks_digests and bool(self._reading_digests)
+                if not self._reading and not awaits_digests:
+                    break  # every position has been tried
                 self._changed = trio.Event()
                 with trio.move_on_at(min(hedge_at, stalled_at)):
                     await self._changed.wait()
                 now = trio.current_time()
                 if self._changed.is_set():
+                    # A read has ended, with or without success.
                     progress_at = now
-                    stalled_at = now + stall
-                elif 0 < wanted - len(self._got) <= self._count_on_their_way(begun, now):
+                    stalled_at = now + stall_seconds
+                elif 0 < wanted - len(self._blocks) <= self._count_on_their_way(begun, now):
                     # The missing shards only wait for a full link, which a further read would fill even more.
                     progress_at = now
-                    again = now + min(now - begun, stall / 4)
-                    hedge_at = max(hedge_at, again)
-                    stalled_at = max(stalled_at, again)
+                    next_check_at = now + min(now - begun, stall_seconds / 4)
+                    hedge_at = max(hedge_at, next_check_at)
+                    stalled_at = max(stalled_at, next_check_at)
                 elif hedge_at < stalled_at:
+                    # The reads are late. This happens only once.
                     hedge_at = math.inf
                     self._hedge()
                 else:
                     # The reads have stalled, so another is started regardless of the budget for hedging.
-                    stalled_at = now + stall
-                    enough = len(self._got) >= needed and not self._lacks_digests
-                    is_over = enough or now > progress_at + settings.stage_seconds
+                    stalled_at = now + stall_seconds
+                    has_enough = len(self._blocks) >= needed and not self._lacks_digests
+                    is_over = has_enough or now > progress_at + settings.stage_seconds
                     if not self._start_more() and is_over:
                         break
                 self._start(wanted)
         finally:
             for scope in self._scopes:
                 scope.cancel()
-            self._left += sorted(self._open)  # a later call may retry them
-            self._open.clear()
-            self._open_digests.clear()
-        if len(self._got) < needed or self._lacks_digests:
+            self._unasked += sorted(self._reading)  # a later call may retry them
+            self._reading.clear()
+            self._reading_digests.clear()
+        if len(self._blocks) < needed or self._lacks_digests:
             raise UnavailableError(self._describe_failure(needed))
 
     def _count_on_their_way(self, begun: float, now: float) -> int:
-        """Counts the open reads whose delay is explained by a full link, and which no other drive would far outrun."""
+        """Returns how many of the reads in progress, which began at `begun`, are merely queued on a busy link.
+
+        Such a link has delivered other data lately, and predicts a delay. A read is no longer excused if an unasked
+        drive could stand in, and either the patience of the links has run out, or that drive would be far faster.
+        """
         waited = now - begun
-        stall = self._context.settings.stall_seconds
-        inflows = [self._drives[position].inflow for position in self._open]
+        stall_seconds = self._context.settings.stall_seconds
+        inflows = [self._drives[position].inflow for position in self._reading]
         links = [link for link in inflows if link is not None]
         self._patience = max([self._patience, *(link.patience for link in links)])
-        spare = [
+        spare_links = [
             self._drives[position].inflow
-            for position in self._left
+            for position in self._unasked
             if self._drives[position].state in ANSWERING
         ]
-        if spare and waited > self._patience:
+        if spare_links and waited > self._patience:
             return 0
-        longest = math.inf
+        acceptable_seconds = math.inf
         size = sum(self._lengths)
-        if spare and waited >= stall:
-            longest = _FAR_SLOWER * min(link.predict_seconds(size) if link else 0 for link in spare)
-        heard_since = now - min(waited, stall)
+        if spare_links and waited >= stall_seconds:
+            # A local drive has no link, and therefore no delay.
+            fastest = min(link.predict_seconds(size) if link else 0 for link in spare_links)
+            acceptable_seconds = _FAR_SLOWER * fastest
+        heard_since = now - min(waited, stall_seconds)
         return sum(
-            link.heard_at > heard_since and 0 < link.predict_seconds() <= longest for link in links
+            link.heard_at > heard_since and 0 < link.predict_seconds() <= acceptable_seconds
+            for link in links
         )
 
     def _describe_failure(self, needed: int) -> str:
         causes = "; ".join(
             f"position {position}: {why}" for position, why in sorted(self._failures.items())
         )
-        what = f"{len(self._got)} of {needed} needed shards"
-        if len(self._got) >= needed:
+        what = f"{len(self._blocks)} of {needed} needed shards"
+        if len(self._blocks) >= needed:
             what = "no copy of its checksums"
         return (
             f"the object is unreadable: {what} can be read [{causes or 'the drives are too slow'}]"
@@ -349,58 +371,61 @@ class ChunkRead:
 
     @property
     def _lacks_digests(self) -> bool:
+        """Whether the stripe digests must still be read. A whole part is verified by their root in the record."""
         return self._digests is None and not self._piece.is_whole
 
     def _start(self, wanted: int) -> None:
-        while self._left and len(self._got) + len(self._open) < wanted:
+        """Starts reads until `wanted` shards have arrived or are being read, and one for the digests if needed."""
+        while self._unasked and len(self._blocks) + len(self._reading) < wanted:
             self._start_blocks()
-        if self._lacks_digests and not self._open_digests and self._left_digests:
+        if self._lacks_digests and not self._reading_digests and self._unasked_for_digests:
             self._start_digests()
 
     def _start_more(self) -> bool:
         """Starts one more read of each kind that has stalled. Returns False if no position is left to try."""
         started = False
-        if self._open and self._left:
+        if self._reading and self._unasked:
             self._start_blocks()
             started = True
-        if self._lacks_digests and self._left_digests:
+        if self._lacks_digests and self._unasked_for_digests:
             self._start_digests()
             started = True
         return started
 
     def _hedge(self) -> None:
         """Starts a hedged read if the budget allows it, on another node if possible."""
-        if self._open and self._left:
+        if self._reading and self._unasked:
             if self._times.try_hedge():
-                self._start_blocks(self._prefer_other_node(self._left, self._open))
-        elif self._lacks_digests and self._left_digests and self._times.try_hedge():
-            self._start_digests(self._prefer_other_node(self._left_digests, self._open_digests))
+                self._start_blocks(self._prefer_other_node(self._unasked, self._reading))
+        elif self._lacks_digests and self._unasked_for_digests and self._times.try_hedge():
+            self._start_digests(
+                self._prefer_other_node(self._unasked_for_digests, self._reading_digests)
+            )
 
     def _prefer_other_node(self, choices: list[int], asked: set[int]) -> int:
+        """Returns the index of the first of `choices` whose node holds none of the `asked` positions, or else 0."""
         positions = self._positions
         nodes = {positions[position].node for position in asked}
-        return next(
-            (
-                index
-                for index, position in enumerate(choices)
-                if positions[position].node not in nodes
-            ),
-            0,
-        )
+        for index, position in enumerate(choices):
+            if positions[position].node not in nodes:
+                return index
+        return 0
 
     def _start_blocks(self, choice: int = 0) -> None:
-        position = self._left.pop(choice)
-        number = self._order.index(position)
+        """Reads the blocks of the unasked position with the index `choice`, from the page cache or in a new task."""
+        position = self._unasked.pop(choice)
+        number = self._code_order.index(position)
         into = self._buffer.take(number) if self._drives[position].state in ANSWERING else None
         if into is not None and self._read_cached(position, into):
-            self._got[position] = into
+            self._blocks[position] = into
             self._buffer.settle(into)
         else:
-            self._open.add(position)
+            self._reading.add(position)
             self._times.note_start()
             self._spawn(self._read, position, into)
 
     def _read_cached(self, position: int, into: Sequence[memoryview]) -> bool:
+        """Reads blocks from the local page cache without waiting. Returns whether all were there, and are intact."""
         header = self._headers[position]
         first = self._piece.run.start
         shard = self._drives[position].find_local(header)
@@ -408,13 +433,14 @@ class ChunkRead:
         return crcs is not None and crcs == block_crcs(header, first, into)
 
     def _start_digests(self, choice: int = 0) -> None:
-        position = self._left_digests.pop(choice)
+        """Reads the digests from the unasked position with the index `choice`, from the page cache or in a new task."""
+        position = self._unasked_for_digests.pop(choice)
         shard = self._drives[position].find_local(self._headers[position])
         digests = None if shard is None else shard.read_cached_digests(self._piece.shape.stripes)
         if digests is not None and digest_root(digests) == self._piece.part.digest_root:
             self._digests = digests
         else:
-            self._open_digests.add(position)
+            self._reading_digests.add(position)
             self._spawn(self._read_digests, position)
 
     def _spawn(self, work: Callable[..., Awaitable[None]], *arguments: object) -> None:
@@ -431,10 +457,11 @@ class ChunkRead:
         self._context.nursery.start_soon(run)
 
     async def _read(self, position: int, into: Sequence[memoryview] | None) -> None:
+        """Reads the blocks of one position, into the lane `into` if there is one. Records the result or the failure."""
         drive = self._drives[position]
         begun = trio.current_time()
         try:
-            self._got[position] = await drive.read_blocks(
+            self._blocks[position] = await drive.read_blocks(
                 self._headers[position], self._piece.run.start, self._lengths, into
             )
             self._buffer.settle(into)
@@ -452,10 +479,11 @@ class ChunkRead:
             self._failures[position] = str(error)
             if isinstance(error, ShardCorruptError):
                 self._corrupt.add(position)
-        self._open.discard(position)
+        self._reading.discard(position)
         self._changed.set()
 
     async def _read_digests(self, position: int) -> None:
+        """Reads one position's copy of the stripe digests, and keeps it if it matches their root in the record."""
         header = self._headers[position]
         part = self._piece.part
         try:
@@ -467,13 +495,14 @@ class ChunkRead:
             self._digests = digests
         elif digests is not None:
             self._drives[position].report_bad_shard(header, "digests differ")
-        self._open_digests.discard(position)
+        self._reading_digests.discard(position)
         self._changed.set()
 
     def _assemble(self, chosen: list[int]) -> Plain | None:
-        shards = {position: self._got[position] for position in chosen}
+        """Returns the plaintext that the blocks of k positions yield, or None if it does not match the digests."""
+        shards = {position: self._blocks[position] for position in chosen}
         plaintext = self._buffer.find_plaintext(
-            {self._order.index(position): shards[position] for position in chosen}
+            {self._code_order.index(position): shards[position] for position in chosen}
         )
         if plaintext is None:
             stripes, digests = assemble(self._piece, shards)
@@ -486,17 +515,18 @@ class ChunkRead:
         return stripes
 
     def _find_wrong(self, chosen: list[int]) -> list[int]:
+        """Returns the other positions whose blocks differ from what the `chosen` ones, which are correct, imply."""
         part = self._piece.part
         codec = codec_for(part.k, part.m, part.codec)
-        others = [position for position in self._got if position not in chosen]
+        others = [position for position in self._blocks if position not in chosen]
         wrong: set[int] = set()
         for index, length in enumerate(self._lengths):
-            blocks = {position: self._got[position][index] for position in chosen}
+            blocks = {position: self._blocks[position][index] for position in chosen}
             rebuilt = codec.rebuild(blocks, length, others)
             wrong |= {
                 position
                 for position, data in zip(others, rebuilt, strict=True)
-                if data != self._got[position][index]
+                if data != self._blocks[position][index]
             }
         return sorted(wrong)
 

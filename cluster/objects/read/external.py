@@ -50,6 +50,11 @@ class ExternalObject:
         return FallbackReader(reader, start, reopen)
 
     async def _open_moved(self, tried: set[int], stop: int, start: int) -> Reader | None:
+        """Opens the bytes [start, stop) where they are now, or returns None if they have not left the files of MinIO.
+
+        `tried` collects the offsets at which this has succeeded, so that a read which fails there again is not
+        repeated.
+        """
         if start in tried or (moved := await self._find_moved()) is None:
             return None
         reader = await moved.open(start, stop)

@@ -18,10 +18,13 @@ Reopen: TypeAlias = Callable[[int], Awaitable[Reader | None]]
 
 @attrs.define
 class FallbackReader:
-    """A model.Reader that continues in another place if its data becomes unreadable. `at` is its first offset."""
+    """A model.Reader that continues in another place if its data becomes unreadable.
+
+    `offset` is the position in the object of the next byte that `reader` returns.
+    """
 
     _reader: Reader
-    _at: int
+    _offset: int
     _reopen: Reopen
     _failure: ClusterError | None = attrs.field(init=False, default=None)
 
@@ -35,12 +38,13 @@ class FallbackReader:
             except (UnavailableError, CorruptError) as error:
                 self._failure = error  # kept in case the switch is cancelled
             else:
-                self._at += sum(map(len, buffers or ()))
+                self._offset += sum(map(len, buffers or ()))
                 return buffers
 
     async def _switch(self, failure: ClusterError) -> None:
+        """Replaces the reader by one for another place, or raises its `failure` if there is none."""
         await self._reader.aclose()
-        reader = await self._reopen(self._at)
+        reader = await self._reopen(self._offset)
         if reader is None:
             raise failure
         self._reader = reader
@@ -48,7 +52,7 @@ class FallbackReader:
 
     def give_back(self, unsent: list[memoryview]) -> None:
         """See Reader."""
-        self._at -= sum(map(len, unsent))
+        self._offset -= sum(map(len, unsent))
         self._reader.give_back(unsent)
 
     async def aclose(self) -> None:

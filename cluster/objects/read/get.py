@@ -65,7 +65,10 @@ async def find_object(
     *,
     for_reading: bool = False,
 ) -> Object:
-    """Finds a version of a key. See Objects.get."""
+    """Returns the version `version_id` of a key, or the current one if that is None. See Objects.get for the errors.
+
+    With `for_reading`, the caller is going to open it, so the shards of a small body are requested with the record.
+    """
     ref = context.key_ref(bucket, key)
     if version_id:
         version_id = await resolve_version(context.registers, ref, version_id)
@@ -90,7 +93,7 @@ async def find_object(
         try:
             await stored.fetch_inline()
         except SupersededError:
-            continue
+            continue  # it was overwritten between the read of its record and that of its data
         return stored
     raise UnavailableError("the object changes faster than it can be read")
 
@@ -147,6 +150,7 @@ class StoredObject:
         Raises SupersededError if that has already happened.
         """
         body = self.version.body
+        # A body with a `count` is a list of parts, and no data.
         if body is not None and not body.count and body.id not in self._bodies:
             self._bodies = {body.id: await self._body()}
 
@@ -166,7 +170,11 @@ class StoredObject:
         return self._index
 
     async def open(self, start: int, stop: int) -> Reader:
-        """See Object."""
+        """Returns a reader for the bytes [start, stop), whose first bytes are already verified. See Object.
+
+        Inline data and a single small piece are read completely. Anything else is streamed, and the stream continues in
+        another place if the shards disappear.
+        """
         version = self.version
         assert 0 <= start <= stop <= version.size
         if start == stop:
@@ -178,7 +186,7 @@ class StoredObject:
             pieces, owners = await self.cut(start, stop)
             tried = {piece.part.data_id for piece in pieces}
             shards = self._shards
-            self._shards = None
+            self._shards = None  # their memory is not accounted for, so they serve only one read
             if len(pieces) == 1 and pieces[0].held_bytes <= SMALL_WORK:
                 ref = owners.get(pieces[0].part.data_id, self._ref)
                 with self._context.waits:
@@ -215,17 +223,17 @@ class StoredObject:
         return pieces, {part.data_id: body_ref(body) for body, part in shared.items()}
 
     async def _reopen(self, tried: set[DataId], stop: int, start: int) -> Reader | None:
-        """Opens the bytes where they are now: in a recoded body, or on a tier.
+        """Opens the bytes [start, stop) where they are now, which may be a recoded body or a copy on a tier.
 
-        `tried` has the places that were used.
+        `tried` holds the ids of the bodies and copies that this download has used, and gets the new ones. Returns None
+        if there is no other place. Raises SupersededError if the version is gone.
         """
         context = self._context
         current = await self._require_current()
         if not current.is_cold:
             with suppress(UnavailableError):
-                pieces, owners = await StoredObject(context, self._ref, current, {}).cut(
-                    start, stop
-                )
+                refreshed = StoredObject(context, self._ref, current, {})
+                pieces, owners = await refreshed.cut(start, stop)
                 if pieces and pieces[0].part.data_id not in tried:
                     tried.update(piece.part.data_id for piece in pieces)
                     return await open_pieces(context, self._ref, pieces, owners)
@@ -250,6 +258,11 @@ class StoredObject:
         raise SupersededError("the version was replaced or deleted while it was read")
 
     async def _body(self) -> bytes:
+        """Returns the bytes that are stored beside the record, which are the inline data or the list of parts.
+
+        If no drive has them, it looks the version up again, for as long as that leads to another register or body.
+        Raises SupersededError or UnavailableError.
+        """
         body = self.version.body
         tried = None
         while body is not None and (self._ref, body) != tried:
@@ -314,6 +327,9 @@ class PartsReader:
     If memory is available, it reads one run ahead, or several from distant drives. Bytes that the client cannot accept
     yet are kept until another request needs the memory, and are then read again. A slow client is served one stripe at
     a time. Runs are also shorter on a full link, so that every client gets its next bytes soon.
+
+    A run is a sequence of stripes that is read at once. It is split off `_pieces`, is in `_ahead` while it is being
+    read, and is `_held` while its bytes go to the client.
     """
 
     def __init__(
@@ -333,7 +349,7 @@ class PartsReader:
         self._ref = ref
         self._shared = shared
         self._requester = current_requester()
-        self._pieces = pieces[::-1]
+        self._pieces = pieces[::-1]  # a stack of what is left to read, with the next piece last
         self._held: _Run | None = None  # its buffers are with the caller, or in `_unsent`
         self._ahead: deque[_Run] = deque()  # being read, in order
         self._given: list[memoryview] = []  # the buffers that the caller has
@@ -356,16 +372,16 @@ class PartsReader:
         if self._context.buffers.is_short(self._requester):
             self._window.start_small()
         try:
-            run = await self._begin(MAX_WAIT_SECONDS)
+            run = await self._reserve_run(MAX_WAIT_SECONDS)
             await run.load()
-            await self._finish()
-            self._offer()
+            await self._hold_next_run()
+            self._offer_memory()
         except BaseException:
             await self.aclose()
             raise
 
     async def next(self) -> Sequence[memoryview] | None:
-        """See Reader."""
+        """Returns what the caller has given back, or else the next run, or None at the end. See Reader."""
         self._context.buffers.withdraw(self)
         self._waited += max(0.0, trio.current_time() - self._waits_since)
         self._waits_since = math.inf
@@ -375,22 +391,23 @@ class PartsReader:
             if not self._ahead:
                 if not self._pieces:
                     return None
-                self._context.nursery.start_soon((await self._begin()).load)
+                run = await self._reserve_run()
+                self._context.nursery.start_soon(run.load)
             with self._context.waits:
-                await self._finish()
+                await self._hold_next_run()
         self._given = self._unsent
         self._unsent = []
         self._read_ahead()
         return self._given
 
     def give_back(self, unsent: list[memoryview]) -> None:
-        """See Reader."""
+        """Keeps the bytes that the client could not take yet, and lets the pool reclaim their memory. See Reader."""
         self._unsent = unsent
         self._waits_since = trio.current_time()
         if not unsent:
             self._release()
         if self._held is not None or self._ahead:
-            self._offer()
+            self._offer_memory()
         self._context.slow_downloads.watch(self, self._waits_since)
 
     async def aclose(self) -> None:
@@ -403,7 +420,7 @@ class PartsReader:
         self._context.slow_downloads.forget(self)
 
     def locate_body(self) -> tuple[DataId, Sequence[Drive]] | None:
-        """See WatchedDownload."""
+        """Returns the body that is read next, or was read last, and its drives. See WatchedDownload."""
         run = self._ahead[0] if self._ahead else self._held
         if self._pieces:
             part = self._pieces[-1].part
@@ -414,13 +431,15 @@ class PartsReader:
         return part.data_id, self._drives_of(part)
 
     def _release(self) -> None:
+        """Frees the run whose bytes were going to the client."""
         self._given.clear()  # the caller must not hold these buffers while it waits for the next ones
         held = self._held
         self._held = None
         if held is not None:
             held.free(self._context.buffers, self._requester)
 
-    def _offer(self) -> None:
+    def _offer_memory(self) -> None:
+        """Allows the pool to call `_free_memory` if another request needs it, once the client has had its time."""
         since = max(self._offered_from, trio.current_time() + self._keep_seconds)
         self._context.buffers.offer(self, self._free_memory, since=since)
 
@@ -435,6 +454,7 @@ class PartsReader:
             self._release()
 
     def _drop_ahead(self) -> None:
+        """Cancels the runs that were read ahead, and puts their pieces back, to be read again."""
         while self._ahead:
             run = self._ahead.pop()
             run.scope.cancel()
@@ -442,11 +462,12 @@ class PartsReader:
             run.free(self._context.buffers, self._requester)
 
     def _update_window(self) -> None:
+        """Fits the length of later runs to the time that the client has needed for the last one."""
         if self._waited:
             self._window.update(self._window.stripes, self._waited)
             self._waited = 0.0
 
-    async def _begin(self, seconds: float = math.inf) -> "_Run":
+    async def _reserve_run(self, seconds: float = math.inf) -> "_Run":
         """Reserves memory for the next run. Raises OverloadedError after `seconds`."""
         piece, rest = self._split_next()
         await self._context.buffers.reserve(self._requester, piece.held_bytes, seconds=seconds)
@@ -459,6 +480,7 @@ class PartsReader:
         return piece.split(max(1, int(min(self._window.stripes, stripes))))
 
     def _predict_rate(self, part: Part) -> float:
+        """Returns the bytes per second at which each shard is expected, or infinity if the network is no limit."""
         return predict_rate(self._drives_of(part), part.k)
 
     def _drives_of(self, part: Part) -> Sequence[Drive]:
@@ -466,49 +488,62 @@ class PartsReader:
         return self._context.drives_for(row)[: part.k + part.m]
 
     def _add_run(self, piece: Piece, rest: Piece | None) -> "_Run":
-        """Takes the result of splitting the next piece, for whose first half memory has been reserved."""
-        self._pieces[-1:] = [] if rest is None else [rest]
+        """Replaces the next piece by its `rest`, and returns a run for `piece`, whose memory must be reserved."""
+        self._pieces.pop()
+        if rest is not None:
+            self._pieces.append(rest)
         self._ahead.append(_Run(piece, self._load))
         return self._ahead[-1]
 
-    async def _finish(self) -> None:
+    async def _hold_next_run(self) -> None:
         """Waits for the next run, and holds it."""
         self._unsent = await self._ahead[0].result()
-        run = self._held = self._ahead.popleft()
+        run = self._ahead.popleft()
+        self._held = run
         # A single stripe is cheap to read again, so it is offered at once. Longer runs are read only for clients that
         # have kept up so far, which get the same time for this run.
-        self._offered_from = trio.current_time() + self._window.seconds * (len(run.piece.run) > 1)
-        is_limited = self._predict_rate(run.piece.part) < math.inf
-        self._keep_seconds = _KEEP_FACTOR * run.seconds * is_limited
+        self._offered_from = trio.current_time()
+        if len(run.piece.run) > 1:
+            self._offered_from += self._window.seconds
+        is_link_full = self._predict_rate(run.piece.part) < math.inf
+        self._keep_seconds = _KEEP_FACTOR * run.seconds if is_link_full else 0.0
 
     def _read_ahead(self) -> None:
+        """Starts to read further runs, as far as they are useful and their memory is free without a wait."""
         while self._pieces and self._wants_more(self._pieces[-1].part):
             piece, rest = self._split_next()
             if not self._context.buffers.try_reserve(self._requester, piece.held_bytes):
                 break
             self._context.nursery.start_soon(self._add_run(piece, rest).load)
         if self._ahead:
-            self._offer()
+            self._offer_memory()
 
     def _wants_more(self, part: Part) -> bool:
         """Returns whether to read another run ahead, so that the stream does not wait for round trips."""
         runs = len(self._ahead)
         context = self._context
         has_memory = context.buffers.used <= context.settings.buffer_budget // 2
-        if self._predict_rate(part) * self._window.seconds < self._window.most * part.block:
+        shard_bytes_per_chunk = self._window.most * part.block
+        is_link_slow = self._predict_rate(part) * self._window.seconds < shard_bytes_per_chunk
+        if is_link_slow:
             return has_memory and not runs  # more would only take the link from other readers
-        if not runs or not self._window.is_full:
-            return self._window.is_full
+        if not self._window.is_full:
+            return False  # the client is slower than the drives
+        if not runs:
+            return True
         if runs >= _MAX_RUNS_AHEAD or not has_memory:
             return False
+        # A run has to wait for the farthest of the k nearest drives.
         round_trip = sorted(drive.cost for drive in self._drives_of(part))[: part.k][-1]
         return round_trip > runs * _RUN_SECONDS
 
     async def _load(self, piece: Piece) -> "_Loaded":
+        """Reads a piece. The stripe digests of its part are remembered, so that they are read only once."""
         shards = self._shards
         self._shards = None
         data_id = piece.part.data_id
-        known = self._digests[1] if self._digests[0] == data_id else None
+        last_data_id, last_digests = self._digests
+        known = last_digests if last_data_id == data_id else None
         ref = self._shared.get(data_id, self._ref)
         loaded = await _load_piece(self._context, ref, piece, shards, known)
         self._digests = (data_id, loaded.digests)
@@ -522,7 +557,11 @@ async def _load_piece(
     shards: Mapping[int, bytes] | None,
     digests: bytes | None = None,
 ) -> "_Loaded":
-    """Reads and verifies a piece of at most a chunk. The caller must have reserved its memory, unless it is small."""
+    """Reads and verifies a piece of at most a chunk. The caller must have reserved its memory, unless it is small.
+
+    `shards` came with the record, and save the read if they suffice. `digests` are those of the part's stripes, if an
+    earlier piece has fetched them.
+    """
     if shards and (plain := decode_small(piece, shards)) is not None:
         return _Loaded(_requested_bytes(piece, plain))
     k = piece.part.k
@@ -540,6 +579,7 @@ async def _load_piece(
 
 
 def _requested_bytes(piece: Piece, stripes: Plain) -> list[memoryview]:
+    """Returns the blocks of a piece without the bytes before and after its requested range."""
     buffers: list[memoryview] = []
     offset = piece.run.start * piece.shape.stripe_bytes
     for blocks in stripes:

@@ -26,7 +26,10 @@ class ObjectSource(msgspec.Struct, frozen=True):
             taken = min(len(unread[0]), len(buffer) - filled)
             buffer[filled : filled + taken] = unread[0][:taken]
             filled += taken
-            unread[:1] = [unread[0][taken:]] if taken < len(unread[0]) else []
+            if taken < len(unread[0]):
+                unread[0] = unread[0][taken:]
+            else:
+                del unread[0]
         self.reader.give_back(unread)
         return filled
 

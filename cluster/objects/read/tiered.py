@@ -97,6 +97,7 @@ async def probe_tier(context: StoreContext, tier: str) -> None:
 
 
 async def _read_byte(context: StoreContext, tier: str, copy_id: DataId, offset: int) -> None:
+    """Reads one byte of a copy. Raises CorruptError if it does not exist, and UnavailableError without an answer."""
     with trio.move_on_after(_STALL_SECONDS):
         async with context.tiers.storage.read(tier, copy_id, offset, offset + 1) as pieces:
             if not await anext(pieces, b""):
@@ -138,7 +139,7 @@ class _Download:
         self._context = context
         self._frames = frames
         self._find_current = find_current
-        self._at = start
+        self._offset = start
         self._stop = stop
         self._send, self.blocks = trio.open_memory_channel[memoryview](0)
         self.scope = trio.CancelScope()
@@ -149,7 +150,7 @@ class _Download:
         """Runs until the range is complete, or has failed. Errors are saved, because no request owns this task."""
         with self.scope, self._send:
             try:
-                while self._at < self._stop:
+                while self._offset < self._stop:
                     await self._continue()
             except Exception as error:  # noqa: BLE001 - the reader must get every error
                 self.error = error
@@ -159,9 +160,14 @@ class _Download:
             await on_loss(self._frames.tiered, str(self.error))
 
     async def _continue(self) -> None:
-        begun_at = self._at
+        """Reads from the current offset with one stream, which may end before the range does.
+
+        It returns normally if another stream is worth trying, because this one has made progress, or because the
+        version has moved to another copy.
+        """
+        first_offset = self._offset
         try:
-            last = await self._stream()
+            last_block = await self._stream()
         except CorruptError:
             moved = None if self._find_current is None else (await self._find_current()).tiered
             if moved is None or moved.copy_id == self._frames.tiered.copy_id:
@@ -169,17 +175,21 @@ class _Download:
                 raise
             self._frames = Frames(moved, self._frames.size)
         except UnavailableError:
-            if self._at == begun_at:
+            if self._offset == first_offset:
                 raise
         else:
-            await self._pass_on(last)
+            await self._pass_on(last_block)
 
     async def _stream(self) -> memoryview:
-        """Passes on the blocks of one stream, and returns its last one. It ends early if the reader is slow."""
+        """Requests the rest of the range from the tier, passes its blocks on, and returns the last one instead.
+
+        The caller passes that block on after the connection is free, so that a slow reader holds no connection. For the
+        same reason, a block that the reader does not take within _CLIENT_SECONDS becomes the last one.
+        """
         frames = self._frames
         tiers = self._context.tiers
         tiered = frames.tiered
-        numbers = frames.covering(self._at, self._stop)
+        numbers = frames.covering(self._offset, self._stop)
         span = frames.offset(numbers.start), frames.offset(numbers.stop)
         with trio.move_on_after(_STALL_SECONDS) as waiting:
             await tiers.streams[tiered.tier].acquire()
@@ -193,7 +203,7 @@ class _Download:
                         frame = await stream.take(frames.length(number))
                         if number == numbers[-1]:
                             await anext(pieces, None)  # its end frees the connection for reuse
-                        stall.deadline = math.inf
+                        stall.deadline = math.inf  # waiting for the reader is no stall of the tier
                         block = await self._verify(number, frame)
                         if number == numbers[-1] or not await self._offer(block):
                             return block
@@ -207,9 +217,10 @@ class _Download:
         work = partial(self._frames.verify, number, frame)
         block = work() if len(frame) <= SMALL_WORK else await self._context.runtime.offload(work)
         base = self._frames.data_offset(number)
-        return block[self._at - base : self._stop - base]
+        return block[self._offset - base : self._stop - base]
 
     async def _offer(self, block: memoryview) -> bool:
+        """Passes a block on, and returns False if the reader has not taken it in time."""
         with trio.move_on_after(_CLIENT_SECONDS):
             await self._pass_on(block)
             return True
@@ -218,7 +229,7 @@ class _Download:
     async def _pass_on(self, block: memoryview) -> None:
         size = len(block)
         await self._send.send(block)
-        self._at += size
+        self._offset += size
 
 
 @attrs.define

@@ -31,7 +31,10 @@ _INDEXING_SECONDS = 0.1  # a drive lists a new shard with its next commit (ADR 3
 def draw_reference(
     context: StoreContext, body: SharedBody, number: int, size: int, summary: BodySummary
 ) -> Part:
-    """Returns a reference with a new id. It has no referrer yet."""
+    """Returns a part with a new random id that refers to a shared body, for use as part `number` of a version.
+
+    Nothing is written, so the reference does not keep the body yet. See `claim_body`.
+    """
     data_id = context.draw_data_id()
     etag = summary.etag
     attributes = summary.attributes
@@ -39,9 +42,10 @@ def draw_reference(
 
 
 async def claim_body(context: StoreContext, reference: Part, holder: RegisterRef) -> bool:
-    """Makes a new reference valid, so that the register `holder` may take it. Raises ClusterError.
+    """Keeps a shared body from being deleted, so that the register `holder` may take this new reference to it.
 
-    Returns False if the body is gone, or is less safe than a new body would be (I4).
+    Returns False, and undoes the claim, if the body is gone or has fewer shards than a new body would need (I4). Raises
+    ClusterError.
     """
     registers = context.registers
     body = reference.shared
@@ -52,6 +56,7 @@ async def claim_body(context: StoreContext, reference: Part, holder: RegisterRef
     if stored is not None and stored.size == reference.size:
         if await _has_enough_shards(context, body, stored):
             return True
+        # The body may be so new that its drives do not list its shards yet.
         await trio.sleep(_INDEXING_SECONDS)
         if await _has_enough_shards(context, body, stored):
             return True
@@ -74,13 +79,13 @@ async def _has_enough_shards(context: StoreContext, body: SharedBody, part: Part
     layout = context.layout()
     drives = context.drives_of(partition)
     needed = layout.count_needed(layout.partition(partition), Code(part.k, part.m))
-    answers: dict[int, bool] = {}
+    has_shard: dict[int, bool] = {}
     decided = trio.Event()
 
     def ask(position: int) -> None:
         def on_reply(reply: Reply) -> None:
-            answers[position] = isinstance(reply, Lacking) and not reply.data
-            if sum(answers.values()) >= needed or len(answers) == len(drives):
+            has_shard[position] = isinstance(reply, Lacking) and not reply.data
+            if sum(has_shard.values()) >= needed or len(has_shard) == len(drives):
                 decided.set()
 
         drives[position].submit(FindLacking(data=[part.data_id], epoch=layout.epoch), on_reply)
@@ -89,20 +94,20 @@ async def _has_enough_shards(context: StoreContext, body: SharedBody, part: Part
         ask(position)
     with trio.move_on_after(_ANSWER_SECONDS):
         await decided.wait()
-    return sum(answers.values()) >= needed
+    return sum(has_shard.values()) >= needed
 
 
 async def read_shared_parts(context: StoreContext, parts: Iterable[Part]) -> dict[SharedBody, Part]:
-    """Returns the shards of the bodies that the references among `parts` name. Raises UnavailableError."""
+    """Returns, for each shared body that `parts` refer to, the part with its shards. Raises UnavailableError."""
     bodies = list(dict.fromkeys(part.shared for part in parts if part.shared is not None))
-    found: dict[SharedBody, Part] = {}
+    stored: dict[SharedBody, Part] = {}
 
     async def read(body: SharedBody) -> None:
         version = (await context.records.read_object(body_ref(body))).state.live
         if version is None:
             raise UnavailableError("the shared data of the object is gone")
-        found[body] = version.parts[0]
+        stored[body] = version.parts[0]
 
     if bodies:
         await run_for_each(bodies, read, _READS_AT_ONCE)
-    return found
+    return stored

@@ -62,9 +62,18 @@ def put_in_space(
 ) -> PutVersion:
     """Returns the mutation that sets a register of a space. Its `size` counts towards the usage of the space."""
     encoded = msgspec.msgpack.encode(attributes)
-    return PutVersion(
-        version=Version(None, False, BALLOT_ZERO, 0, size, etag, encoded, 0, parts=parts)
+    version = Version(
+        version_id=None,
+        delete_marker=False,
+        version_ballot=BALLOT_ZERO,
+        op_hlc=0,
+        size=size,
+        etag=etag,
+        attributes=encoded,
+        mtime_ms=0,
+        parts=parts,
     )
+    return PutVersion(version=version)
 
 
 async def add_referrer(registers: RegisterClient, reference: Part, holder: RegisterRef) -> None:
@@ -85,7 +94,10 @@ async def hold_open(registers: RegisterClient, body: SharedBody) -> Part | None:
     """
     for _ in range(_MAX_STEPS):
         version = (await registers.read(body_ref(body))).state.live
-        if version is None or (status := decode_body_status(version.attributes)).is_closed:
+        if version is None:
+            return None
+        status = decode_body_status(version.attributes)
+        if status.is_closed:
             return None
         if not status.closing:
             return version.parts[0]
@@ -114,6 +126,8 @@ async def delete_if_unused(registers: RegisterClient, body: SharedBody, near: by
             return True
         if await _has_referrers(registers, body, near):
             return False
+        # Each pass takes one step. The first sets a random mark. The second, whose scan has followed the mark, closes
+        # the body. The third deletes it.
         if status.closing:
             status = replace(status, is_closed=True)
         else:
@@ -131,33 +145,34 @@ async def list_referrers(
         start=referrer_row(body.row, start), stop=stop, bucket_epoch=ANY_EPOCH, owner=body.row
     )
     rows, _ = await Scanner(registers).scan(span, limit)
-    states = (row.state for row in rows)
-    return [
-        decode_referrer(version.attributes)
-        for state in states
-        if state
-        for version in state.versions
-    ]
+    referrers: list[Referrer] = []
+    for row in rows:
+        state = row.state
+        if state is not None:
+            referrers += [decode_referrer(version.attributes) for version in state.versions]
+    return referrers
 
 
 async def _has_referrers(registers: RegisterClient, body: SharedBody, near: bytes) -> bool:
+    """Returns whether a body has any referrer. It looks behind the reference id `near` first, if there is one."""
     if near and await list_referrers(registers, body, 1, near):
         return True
     return bool(await list_referrers(registers, body, 1))
 
 
 async def _change_status(
-    registers: RegisterClient, body: SharedBody, read: Version, new: BodyStatus
+    registers: RegisterClient, body: SharedBody, as_read: Version, new: BodyStatus
 ) -> None:
     """Replaces the status of a body, unless it has changed since it was read. The caller must read it again."""
-    ballot = read.version_ballot
+    ballot = as_read.version_ballot
     change = SetAttributes(version_ballot=ballot, attributes=msgspec.msgpack.encode(new))
-    unchanged = AttributesAre(version_ballot=ballot, attributes=read.attributes)
+    unchanged = AttributesAre(version_ballot=ballot, attributes=as_read.attributes)
     with suppress(PreconditionError):
         await registers.commit(body_ref(body), change, expect=(unchanged,))
 
 
 async def _delete_closed(registers: RegisterClient, body: SharedBody, status: BodyStatus) -> None:
+    """Deletes the index entry of a closed body, and then its register, which makes its shards garbage."""
     entry = space_ref(index_row(space_of(body.row), status.sha256))
     with suppress(PreconditionError):  # the entry is gone, or names another body
         await registers.commit(entry, DeleteVersion(), expect=(ETagIn(etags=(entry_etag(body),)),))

@@ -51,6 +51,7 @@ async def choose_space(context: StoreContext, bucket: Bucket) -> bytes:
     if bucket.quota is not None:
         ledger = await context.quotas.find_ledger(bucket.owner)
         limits = ledger.find_byte_limits(bucket)
+        # The holder of the smallest quota decides. Among equal ones the widest wins, which shares the most.
         holder = min(limits, key=limits.__getitem__, default=QuotaHolder.ACCOUNT)
     return find_spaces(bucket)[holder]
 
@@ -65,13 +66,13 @@ async def set_dedup(context: StoreContext, name: str, *, is_on: bool) -> None:
     if sharing is None:
         if not is_on:
             return
-        siblings = (
-            sibling.sharing
-            for sibling in await context.buckets.list()
-            if sibling.owner == bucket.owner
-        )
+        of_account = [
+            other.sharing
+            for other in await context.buckets.list()
+            if other.owner == bucket.owner and other.sharing is not None
+        ]
         new = Sharing(context.runtime.rng.randbytes(SPACE_BYTES), reserved=(0,))
-        sharing = next(filter(None, siblings), new)
+        sharing = of_account[0] if of_account else new
     await context.buckets.set_sharing(bucket, replace(sharing, is_on=is_on))
 
 
@@ -82,6 +83,7 @@ async def read_savings(context: StoreContext, buckets: Iterable[Bucket]) -> dict
         spaces = find_spaces(bucket)
         for space in spaces.values():
             accounts[space] = spaces[QuotaHolder.ACCOUNT]
+    # The drives count the referrers and the bodies of a space as if each were a bucket.
     parts = SpacePart.REFERRERS, SpacePart.BODIES
     wanted = [part.bucket(space) for space in accounts for part in parts]
     counts = dict(zip(wanted, await read_usage(context.registers, wanted), strict=True))

@@ -21,9 +21,8 @@ from cluster.register.mutations import DeleteVersion, PutVersion
 from cluster.register.records import Version
 from cluster.register.spill import MOST_VERSIONS
 
-_PAGE_ROWS = (
-    16  # an id has several aliases only if it was imported again after an interrupted deletion
-)
+# An id has several aliases only if it was imported again after an interrupted deletion.
+_PAGE_ROWS = 16
 _VALUE = Version(
     version_id=None,
     delete_marker=False,

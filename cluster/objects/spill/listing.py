@@ -27,28 +27,32 @@ class _Spills(msgspec.Struct, frozen=True):
 async def read_versions(
     registers: RegisterClient, ref: RegisterRef, state: KeyState, behind: bytes | None, count: int
 ) -> tuple[Ballot, Sequence[Version]]:
-    """Returns the current version's ballot, and the versions of a key that follow the position `behind`.
+    """Returns the ballot of a key's current version, and its versions after the position `behind`, newest first.
 
-    At least `count` versions are returned if that many exist. To get a consistent snapshot of several registers, the
-    spill registers are read before and after the key's own register, until both reads agree. Raises UnavailableError if
-    they keep changing.
+    `state` was read from the key's register `ref`, and `behind` is explained in VersionPosition. At least `count`
+    versions are returned if that many exist.
+
+    To get a consistent snapshot of several registers, the spill registers are read before and after the key's own
+    register, until both reads agree. Raises UnavailableError if they keep changing.
     """
-    before: _Spills | None = None
+    previous_spills: _Spills | None = None
     for _ in range(_MAX_TRIES):
-        own = versions_after(state.versions, behind)
+        in_record = versions_after(state.versions, behind)
         current = state.versions[0].version_ballot if state.versions else BALLOT_ZERO
         if state.spilled is None:
-            return current, own
+            return current, in_record
+        # Only versions older than `below` can be in spill registers. The newer ones may fill the page alone.
         below = state.spilled.below
-        recent = [version for version in own if version.order >= below]
+        recent = [version for version in in_record if version.order >= below]
         if len(recent) >= count:
             return current, recent
         position = _order_behind(state.versions, behind)
         spills = await _read_spills(registers, ref, below, position, count)
-        if spills == before:
-            return current, _merge(own, spills)
+        if spills == previous_spills:
+            return current, _merge(in_record, spills)
         again = (await registers.read(ref)).state
-        before = spills if again.spilled == state.spilled else None
+        # If versions have moved meanwhile, what was read belongs to another state, and cannot be compared.
+        previous_spills = spills if again.spilled == state.spilled else None
         state = again
     raise UnavailableError("the versions of the key change faster than they can be listed")
 
@@ -56,6 +60,11 @@ async def read_versions(
 async def _read_spills(
     registers: RegisterClient, ref: RegisterRef, below: bytes, position: bytes | None, count: int
 ) -> _Spills:
+    """Reads spill registers, newest first, until they yield `count` versions older than the order key `position`.
+
+    `position` is None to begin with the newest version. `below` is the bound from the key's record, under which its
+    versions are spilled.
+    """
     newest = below if position is None else min(below, position)
     cursor, stop = spills_from(ref.row, newest)
     rows: list[ScannedRow] = []
@@ -66,7 +75,10 @@ async def _read_spills(
         page, following = await Scanner(registers).scan(span, limit, only_live=False)
         for row in page:
             # While a spill register is being filled or emptied, the key's record holds its versions.
-            if spill_oldest(row.row) < below and (state := row.state) is not None:
+            if spill_oldest(row.row) >= below:
+                continue
+            state = row.state
+            if state is not None:
                 rows.append(row)
                 versions += versions_after(state.versions, position)
         if following is None:
@@ -75,9 +87,10 @@ async def _read_spills(
     return _Spills(rows, versions, has_more=True)
 
 
-def _merge(own: Sequence[Version], spills: _Spills) -> Sequence[Version]:
+def _merge(in_record: Sequence[Version], spills: _Spills) -> Sequence[Version]:
+    """Returns the versions from the key's record and from its spill registers, newest first and without holes."""
     # While late versions move, the record and a spill register have identical copies.
-    by_order = {version.order: version for version in (*spills.versions, *own)}
+    by_order = {version.order: version for version in (*spills.versions, *in_record)}
     merged = sorted(by_order.values(), key=lambda version: version.order, reverse=True)
     if spills.has_more:  # the null version may be older than some that were not read
         oldest = spills.versions[-1].order

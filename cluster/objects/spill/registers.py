@@ -103,7 +103,11 @@ async def resolve_version(
 async def find_foreign(
     registers: RegisterClient, ref: RegisterRef, state: KeyState, foreign_id: bytes
 ) -> tuple[bytes, KeyState] | None:
-    """Returns the stored id of the version with a foreign id, and the state that holds it. See find_register."""
+    """Finds the version that has kept the UUID `foreign_id` from another store, or returns None.
+
+    `state` was read from the key's own register `ref`. Returns the id under which the version is stored, and the state
+    of the register that holds it. A spilled version is found through its alias.
+    """
     if (version := find_by_foreign_id(state, foreign_id)) is not None:
         return version.order + foreign_id, state
     if state.spilled is None or not foreign_id:
@@ -125,8 +129,12 @@ async def find_spill(
     start, stop = spills_from(ref.row, order[:ORDER_BYTES])
     span = Span(start=start, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
     scanned, _ = await Scanner(registers).scan(span, 1, only_live=False)
-    state = scanned[0].state if scanned else None
-    return None if state is None else (replace(ref, row=scanned[0].row), state)
+    if not scanned:
+        return None
+    state = scanned[0].state
+    if state is None:
+        return None
+    return replace(ref, row=scanned[0].row), state
 
 
 async def change_version(
@@ -148,20 +156,26 @@ async def change_version(
     commit = partial(
         registers.commit, mutation=mutation, bodies=bodies, revise=revise, announce=announce
     )
+    # Nearly always the version is in the key's own record. If not, that register refuses with MovedError.
     with suppress(MovedError):
         return await commit(ref, expect=expect)
+
     of_version = tuple(condition for condition in expect if isinstance(condition, AttributesAre))
     of_key = tuple(condition for condition in expect if condition not in of_version)
     for _ in range(_MAX_TRIES):
         state = await finish_move(registers, ref)
         with suppress(MovedError):
-            if check_not_moved(mutation, state) is None:
+            is_in_record = check_not_moved(mutation, state) is None
+            if is_in_record:
                 return await commit(ref, expect=expect)
             if not is_spilled(version_id, state):
                 if not isinstance(mutation, DeleteVersion):  # the null version no longer exists
                     return _no_such_version(state)
+                # The record must always hold the current version. So before it can lose this one, the versions of the
+                # newest spill register must return to it.
                 await _begin_return(registers, ref, state)
                 continue
+            # The version is spilled. Its register cannot check conditions on the key, so that is done here.
             refused = check_preconditions(of_key, state)
             if refused is not None:
                 raise refusal_error(refused)
@@ -172,6 +186,7 @@ async def change_version(
             if spill == ref:
                 continue  # it has just moved back into the record, where all of `expect` applies
             if isinstance(mutation, DeleteVersion) and version.is_replica:
+                # The key's record must remember the deletion, or replication would bring the version back.
                 await registers.commit(ref, NoteDeletion(order=version.order))
             done = await commit(spill, expect=of_version)
             if done.wrote:
@@ -180,6 +195,7 @@ async def change_version(
 
 
 def _no_such_version(state: KeyState) -> Committed:
+    """Returns the result of a commit that has written nothing."""
     return Committed(ballot=BALLOT_ZERO, state=state, base=state, wrote=False)
 
 
@@ -192,11 +208,12 @@ def start_move(context: StoreContext, ref: RegisterRef, done: Committed) -> None
     If an earlier move was abandoned, every MOST_VERSIONS-th later version restarts it.
     """
     spilled = done.state.spilled
-    if spilled is not None and spilled.move is not Move.NONE:
-        is_own = spilled.changed == done.version_ballot
-        versions = len(done.state.versions)
-        if is_own or versions % MOST_VERSIONS == 0:
-            context.nursery.start_soon(_try_to_finish, context.registers, ref)
+    if spilled is None or spilled.move is Move.NONE:
+        return
+    has_begun_move = spilled.changed == done.version_ballot
+    is_restart_due = len(done.state.versions) % MOST_VERSIONS == 0
+    if has_begun_move or is_restart_due:
+        context.nursery.start_soon(_try_to_finish, context.registers, ref)
 
 
 async def _try_to_finish(registers: RegisterClient, ref: RegisterRef) -> None:
@@ -218,9 +235,10 @@ async def finish_move(registers: RegisterClient, ref: RegisterRef) -> KeyState:
             done = await _move_out(registers, ref, reading, spilled)
         else:
             done = await _move_back(registers, ref, spilled)
-        reading = (
-            await registers.read(ref) if done is None else Reading(done.ballot, done.state, {})
-        )
+        if done is None:
+            reading = await registers.read(ref)
+        else:
+            reading = Reading(done.ballot, done.state, {})
     raise UnavailableError("the versions of the key keep moving between registers")
 
 
@@ -238,7 +256,7 @@ async def _move_out(
     leaving = leaving_versions(reading.state)
     bodies = await registers.read_bodies(ref, KeyState(versions=leaving), {})
     if bodies is None:
-        return None
+        return None  # the record has changed, and some of its inline data is gone
     spill = replace(ref, row=spill_row(ref.row, leaving[-1].order, spilled.changed))
     fill = FillSpill(versions=leaving, until_ms=reading.ballot.hlc + registers.op_ttl_ms)
     filled = (await registers.commit(spill, fill, bodies=bodies)).state
@@ -258,14 +276,22 @@ async def _begin_return(registers: RegisterClient, ref: RegisterRef, state: KeyS
     spilled = state.spilled
     assert spilled is not None
     spill = await find_spill(registers, ref, spilled.below)
-    after = None if spill is None else replace(spilled, move=Move.BACK, row=spill[0].row)
+    if spill is None:
+        after = None  # no spill register is left, so the key becomes an ordinary one again
+    else:
+        spill_ref, _ = spill
+        after = replace(spilled, move=Move.BACK, row=spill_ref.row)
     await registers.commit(ref, MoveVersions(since=spilled.changed, spilled=after))
 
 
 async def _move_back(
     registers: RegisterClient, ref: RegisterRef, spilled: Spilled
 ) -> Committed | None:
-    """Performs the next step of a move back into the record. Returns None if the record must be read again."""
+    """Performs the next step of a move back into the record. Returns None if the record must be read again.
+
+    The first step freezes the spill register, and copies its versions into the record. The second step, in the phase
+    Move.DROP, empties the spill register, and ends the move.
+    """
     spill = replace(ref, row=spilled.row)
     if spilled.move is Move.DROP:
         await registers.commit(spill, CloseSpill(empty=True))
@@ -275,6 +301,7 @@ async def _move_back(
     bodies = await registers.read_bodies(spill, closed, {})
     if bodies is None:
         return None
+    # After Move.JOIN the bound stays where it is, so that the versions move out again with a late one.
     below = spill_oldest(spilled.row) if spilled.move is Move.BACK else spilled.below
     after = replace(spilled, below=below, edge=below, move=Move.DROP)
     step = MoveVersions(since=spilled.changed, spilled=after, brings=closed.versions)

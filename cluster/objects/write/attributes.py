@@ -36,20 +36,27 @@ async def change_attributes(
     *,
     changes_markers: bool = False,
 ) -> Version:
-    """See Objects.change_attributes. `choose` finds the version that `version_id`, or an order key, names."""
+    """Replaces the attributes of a version by what `change` returns for it, and returns the changed version.
+
+    It reads the version, and writes only if that has not changed since, so `change` may be called several times.
+    `choose` picks the version that `version_id`, or an order key, names from a record. A delete marker is returned
+    unchanged, unless `changes_markers` is set. See Objects.change_attributes for the errors.
+    """
     ref = context.key_ref(bucket, key)
     announce = context.announce(bucket, key, cause)
     version_id = await resolve_version(context.registers, ref, version_id)
     for _ in range(_MAX_TRIES):
         _, state = await locate_version(context.registers, ref, version_id)
         version = choose(state, version_id)
-        is_fixed = version.delete_marker and not changes_markers
-        attributes = version.attributes if is_fixed else change(version)
+        if version.delete_marker and not changes_markers:
+            return version
+        attributes = change(version)
         if attributes == version.attributes:
             return version
         unchanged = AttributesAre(
             version_ballot=version.version_ballot, attributes=version.attributes
         )
+        # A request that names no version must change the one that is current at the time of its commit.
         is_current = (HeadIs(version_ballot=version.version_ballot),) if version_id is None else ()
         mutation = SetAttributes(version_ballot=version.version_ballot, attributes=attributes)
         expect = (unchanged, *is_current)
@@ -74,7 +81,11 @@ async def overwrite_attributes(
     expect: tuple[Precondition, ...],
     cause: Cause,
 ) -> int | None:
-    """See Objects.overwrite_attributes."""
+    """Stands in for a PUT of unchanged data, by giving the current `version` new attributes and the present time.
+
+    Returns that time in milliseconds, or None if nothing was written, and the caller must store the object as usual.
+    See Objects.overwrite_attributes.
+    """
     ballot = version.version_ballot
     now_ms = context.runtime.wall_ms()
     # A concurrent expiry notices the overwrite only by the attributes, and the change feed only by the time,

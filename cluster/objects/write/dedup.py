@@ -66,7 +66,10 @@ def can_share(bucket: Bucket, part: Part) -> bool:
 async def share_part(
     context: StoreContext, bucket: Bucket, holder: RegisterRef, request: PutRequest, number: int
 ) -> tuple[Part, BodySummary]:
-    """Returns a new reference to the body of `request.same_as`. Raises NotShareableError, ClusterError."""
+    """Copies without moving data, by returning a new reference to the shared body behind `request.same_as`.
+
+    The reference is for part `number` of a version in the register `holder`. Raises NotShareableError, ClusterError.
+    """
     original = request.same_as
     assert original is not None
     if original.shared is None or not can_share(bucket, original):
@@ -81,7 +84,11 @@ async def share_part(
 
 @attrs.define
 class DeduplicatedBody:
-    """One body for the register `holder`. `revise` adapts the commit of new shards to a change of the layout."""
+    """The storing of one body in a bucket that deduplicates.
+
+    The result is a reference, which becomes part `number` of a version in the register `holder`. The body itself
+    belongs to `space`, whose index maps the SHA-256 of each content to the body that has it.
+    """
 
     _context: StoreContext
     _bucket: Bucket
@@ -91,13 +98,17 @@ class DeduplicatedBody:
     _rejected: Version | None = None  # an index entry whose body cannot be used
 
     async def store(self, request: PutRequest, head: bytearray) -> tuple[Part, BodySummary]:
-        """Stores the body, unless its content exists. See store_shards."""
+        """Returns a reference to a body with the content of the request, which is new only if none exists.
+
+        `head` holds the bytes that were already read from the source. Raises as `store_shards` does.
+        """
         context = self._context
         request, sha256 = _with_sha256(request)
         body = SharedBody(body_row(self._space, context.draw_data_id()), reserved=0)
 
         async def refuse_duplicate(size: int, summary: BodySummary) -> None:
-            if (existing := await self._claim_indexed(sha256.digest(), size, summary)) is not None:
+            existing = await self._claim_indexed(sha256.digest(), size, summary)
+            if existing is not None:
                 raise _DuplicateError(existing, summary)
 
         try:
@@ -106,12 +117,12 @@ class DeduplicatedBody:
                 body_ref(body),
                 request,
                 head,
-                1,
+                number=1,
                 on_received=refuse_duplicate,
             )
-        except _DuplicateError as found:
-            _BYTES.add(found.reference.size, ("duplicate",))
-            return found.reference, found.summary
+        except _DuplicateError as duplicate:
+            _BYTES.add(duplicate.reference.size, ("duplicate",))
+            return duplicate.reference, duplicate.summary
         reference = await self._commit(body, part, summary, sha256.digest())
         _BYTES.add(part.size, ("new" if reference.shared == body else "duplicate",))
         return reference, summary
@@ -136,7 +147,9 @@ class DeduplicatedBody:
             for _ in range(_INDEX_TRIES):
                 if await self._index(entry, body):
                     break
-                if (existing := await self._claim_indexed(sha256, part.size, summary)) is not None:
+                # Another PUT has indexed the same content meanwhile. If its body is usable, ours is not needed.
+                existing = await self._claim_indexed(sha256, part.size, summary)
+                if existing is not None:
                     await abandon_reference(context, reference)
                     return existing
         except BaseException:
@@ -146,7 +159,11 @@ class DeduplicatedBody:
         return reference
 
     async def _index(self, entry: RegisterRef, body: SharedBody) -> bool:
-        """Enters a body into the index if possible. Returns False if the entry has changed since it was read."""
+        """Makes the index `entry` name a body. It replaces only an entry that `_claim_indexed` has rejected.
+
+        Returns False if another PUT has changed the entry since it was read. Any other failure returns True, because
+        the index is only a hint, and the caller need not try again.
+        """
         registers = self._context.registers
         rejected = self._rejected
         unchanged = HeadIs(version_ballot=None if rejected is None else rejected.version_ballot)
@@ -169,7 +186,7 @@ class DeduplicatedBody:
             if entry is not None:
                 body = _entries.decode(entry.attributes)
                 reference = draw_reference(context, body, self._number, size, summary)
-                self._rejected = entry
+                self._rejected = entry  # this matters only if the claim fails or raises
                 if await claim_body(context, reference, self._holder):
                     return reference
         return None

@@ -38,7 +38,11 @@ async def delete_key(
     imported: Imported | None,
     cause: Cause,
 ) -> Version | None:
-    """See Objects.delete."""
+    """Removes a version, or inserts a delete marker if the bucket is versioned and the request names no version.
+
+    Returns the removed version or the new marker, or None if there was nothing to remove. An empty `version_id` names
+    the null version. See Objects.delete for the errors.
+    """
     ref = context.key_ref(bucket, key)
     version_id = await resolve_version(context.registers, ref, version_id)
     mutation = DeleteVersion(version_id=version_id or None)
@@ -51,6 +55,8 @@ async def delete_key(
         )
         done = await context.quotas.commit(bucket, key, mutation, write)
     except PreconditionError as error:
+        # "Absent" describes the current version. If the named one exists, the client must not be told that it is
+        # missing.
         if error.absent and version_id is not None:
             _, state = await locate_version(context.registers, ref, mutation.version_id)
             if find_version(state, mutation.version_id) is not None:
@@ -96,6 +102,7 @@ async def _insert_marker(
         done = await context.quotas.commit(bucket, key, mutation, write)
     except QuotaExceededError as exceeded:
         # A live object can be deleted even if the quota is used up. This adds at most one marker per version.
+        # The condition `Present` requires such an object, and `known=None` skips the check of the quota.
         write = partial(write, expect=(*conditions, Present()))
         try:
             done = await context.quotas.commit(bucket, key, mutation, write, known=None)
@@ -109,5 +116,6 @@ async def _insert_marker(
 
 def removed_version(done: Committed, version_id: bytes | None) -> Version | None:
     """Returns the version that a deletion removed, or None if there was none or the previous state is unknown."""
-    is_own = done.wrote and done.base is not done.state
-    return find_version(done.base, version_id) if is_own else None
+    # If another proposer has applied the deletion, the result has no previous state, and repeats the new one instead.
+    has_previous_state = done.wrote and done.base is not done.state
+    return find_version(done.base, version_id) if has_previous_state else None

@@ -39,6 +39,7 @@ async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, targ
     owner = owner_row(ref.row)
     drives = target.drives
     before = target.partition
+    # Copying takes time, in which the layout can change again.
     while (partition := _partition_in(context.layout(), owner)) is not before:
         new_drives = context.drives_for(owner)
         pairs = _pair_positions(part, before, partition)
@@ -47,6 +48,7 @@ async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, targ
         )
         staged = PositionSet(part.staged)
         in_place = staged - moved
+        # Only as many shards are copied as the commit needs. Repair rebuilds the others later.
         for position in staged & moved:
             if len(in_place) >= target.needed:
                 break
@@ -68,6 +70,7 @@ async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, targ
 async def _copy_shard(
     context: StoreContext, owner: RowKey, part: Part, position: int, source: Drive, target: Drive
 ) -> None:
+    """Copies the shard at a position, chunk by chunk, and makes it durable. Raises DriveError, TooSlowError."""
     shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk)
     header = ShardHeader(
         data_id=part.data_id,
@@ -87,7 +90,8 @@ async def _copy_shard(
                 lengths = shape.block_lengths(run.start, run.stop)
                 await stage.write(await source.read_blocks(header, run.start, lengths))
         with trio.fail_after(seconds):
-            await stage.close(await source.read_digests(header, shape.stripes) if runs else b"")
+            digests = await source.read_digests(header, shape.stripes) if runs else b""
+            await stage.close(digests)
     finally:
         stage.abort()
 
@@ -95,7 +99,10 @@ async def _copy_shard(
 def revise_parts(
     context: StoreContext, owner: RowKey, mutation: PutVersion, begun: Layout
 ) -> PutVersion | None:
-    """Applies `without_replaced` to the parts of a mutation. Returns None if the layout has not changed."""
+    """Returns a mutation whose parts list only the shards that still count, or None if the layout is still `begun`.
+
+    A commit calls this when the layout may have changed under it. Raises UnavailableError as `without_replaced` does.
+    """
     layout = context.layout()
     if layout is begun:
         return None
@@ -131,6 +138,7 @@ def without_replaced(part: Part, owner: RowKey, begun: Layout, layout: Layout) -
 def _pair_positions(
     part: Part, before: Partition, now: Partition
 ) -> Iterator[tuple[int, tuple[Position, Position]]]:
+    """Yields each position of a part, with its entries in the earlier and in the current partition."""
     return enumerate(zip(before.positions[: part.k + part.m], now.positions, strict=False))
 
 
@@ -140,6 +148,7 @@ def _has_stayed(old: Position, new: Position) -> bool:
 
 
 def _is_handing_over(old: Position, new: Position) -> bool:
+    """Returns whether the only change is that a handover, which was copying, has switched to its new drive."""
     return (old.handover, new.handover, old.handover_since) == ("copying", "switched", new.since)
 
 

@@ -46,10 +46,14 @@ _FENCE_PAUSE_SECONDS = 5.0
 
 @attrs.define
 class CommitWatch:
-    """Follows the commits of one body, each of which runs in a `with` block."""
+    """Tracks whether any attempt to commit a body may have taken effect.
+
+    Each attempt runs in a `with` block, and counts as a possible write from its start. It stops counting only if it
+    returns without having written, or raises an error that proves a refusal.
+    """
 
     may_have_written: bool = False  # False only while none of them can have any effect
-    _before: bool = False
+    _before: bool = False  # the same for the attempts before the current one
 
     def __enter__(self) -> Self:
         self._before = self.may_have_written
@@ -75,9 +79,10 @@ def give_up_body(context: StoreContext, ref: RegisterRef, part: Part) -> None:
 
 
 def give_up_if_unreferenced(context: StoreContext, ref: RegisterRef, part: Part) -> None:
-    """Gives up a body that `ref` may have taken, unless it has. The caller must never propose the body again.
+    """Gives up a body whose commit to `ref` has an unknown outcome, if it turns out that the commit has failed.
 
-    A part is left to the end of its upload, because a completion may have read it.
+    This happens in the background, and the caller must never propose the body again. A part is left to the end of its
+    upload, because a completion may have read it.
     """
     if is_part(ref.row):
         _send_checks(context, ref, part, ref.row)
@@ -86,7 +91,10 @@ def give_up_if_unreferenced(context: StoreContext, ref: RegisterRef, part: Part)
 
 
 async def _give_up_after_fence(context: StoreContext, ref: RegisterRef, part: Part) -> None:
-    """Writes the register at a new ballot. An earlier proposal is then either part of its state, or never will be."""
+    """Decides the outcome of an unfinished commit, and gives the body up unless the record then refers to it.
+
+    To that end it writes the register at a new ballot. An earlier proposal is then part of its state, or never will be.
+    """
     register = RegisterRef(ref.row, ANY_EPOCH)
     for _ in range(_FENCE_TRIES):
         try:
@@ -102,7 +110,10 @@ async def _give_up_after_fence(context: StoreContext, ref: RegisterRef, part: Pa
 
 
 def _send_checks(context: StoreContext, ref: RegisterRef, part: Part, row: RowKey) -> None:
-    """Sends a check to the drives of a body. If `row` is that of a part, the body stays while its upload is open."""
+    """Asks each drive of a body to check whether the register `row` refers to it, and to delete its shard if not.
+
+    If `row` is that of a part, the body stays while its upload is open.
+    """
     holder = ref if part.shared is None else part.shared
     drives = context.drives_for(holder.row)
     everywhere = PositionSet.first(len(drives)).bitmap

@@ -25,8 +25,9 @@ class ShardQueue:
         self.scope = trio.CancelScope()
         self.is_durable = False
         self.written = 0  # chunks
-        self._digests: bytes | None = None  # until all blocks are in the queue
-        self._flushes = self._needs_flush = False
+        self._digests: bytes | None = None  # None until `complete` is called
+        self._flushes = False  # see `measure_exactly`
+        self._needs_flush = False  # the drive may not have written the last blocks yet
         self._wake = Waiter()
 
     @property
@@ -55,9 +56,10 @@ class ShardQueue:
         self._wake.wake()
 
     async def write_next(self) -> int:
-        """Waits for the next chunk and writes it, or makes the complete shard durable.
+        """Waits for work, and makes one call to the drive. Returns the number of bytes written. Raises DriveError.
 
-        A shard of one chunk needs only one step. Returns the number of bytes. Raises DriveError.
+        The call writes the next chunk, or makes the complete shard durable. For a shard of one chunk, it does both.
+        After `measure_exactly` it may also be a write of no blocks, which returns when the earlier ones are written.
         """
         while not self.chunks and self._digests is None:
             if self._flushes and self._needs_flush:
@@ -66,11 +68,11 @@ class ShardQueue:
         has_chunk = bool(self.chunks)
         now = trio.current_time()
         blocks = self.chunks[0][0] if has_chunk else ()
-        is_whole = len(self.chunks) == 1 and not self.written
+        is_only_chunk = len(self.chunks) == 1 and not self.written
         self.drive_clock.begin(now)
         self.own_clock.begin(now)
         try:
-            if self._digests is not None and (is_whole or not has_chunk):
+            if self._digests is not None and (is_only_chunk or not has_chunk):
                 await self._stage.close(self._digests, blocks)
                 self.is_durable = True
             else:
@@ -85,14 +87,18 @@ class ShardQueue:
         self._needs_flush = bool(blocks)
         if has_chunk and self.chunks:  # empty if the drive was dropped during the write
             self.written += 1
-            self.chunks.popleft()[1].release()
+            _, lease = self.chunks.popleft()
+            lease.release()
         return sum(map(len, blocks))
 
     def drop(self) -> None:
         """Aborts the shard, and releases its queue."""
         if self.chunks and self.own_clock.running:
-            self.chunks.popleft()[1].abandon()
+            # The drive may still be reading the first chunk, so its memory must not be reused.
+            _, lease = self.chunks.popleft()
+            lease.abandon()
         while self.chunks:
-            self.chunks.popleft()[1].release()
+            _, lease = self.chunks.popleft()
+            lease.release()
         self.scope.cancel()
         self._stage.abort()

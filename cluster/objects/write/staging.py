@@ -73,7 +73,7 @@ class Staging:
         self._full = set(target.full)  # out of space
         self._refusal = ""  # of a node that is overloaded
         # The busy times of the drives when the last two windows began. They are compared from the older one on.
-        self._readings = deque[dict[int, float]](maxlen=2)
+        self._window_starts = deque[dict[int, float]](maxlen=2)
         self._window_left = 0  # bytes
         self._stalled_seconds = 0.0  # since a shard last made progress or was dropped
         self._steps = 1.0  # the size of the largest chunk, as a multiple of _STEP_BYTES
@@ -103,8 +103,12 @@ class Staging:
         self._require_enough()
 
     async def write(self, blocks: Sequence[Sequence[Blob]], lease: Lease) -> None:
-        """Queues the next blocks of every position. It waits while any queue is full, which slows the client down."""
-        has_begun = bool(self._readings)
+        """Queues the next blocks of the body, which are listed by position, and whose memory belongs to `lease`.
+
+        The first call starts the tasks that write the shards. Later calls wait while any queue is full, which slows the
+        client down.
+        """
+        has_begun = bool(self._window_starts)
         if has_begun:
             limit = self._context.settings.queue_chunks
             await self._wait(lambda: all(len(shard.chunks) < limit for shard in self._shards))
@@ -113,15 +117,16 @@ class Staging:
             # If the tasks were started any earlier, they would only wait for their blocks.
             for shard in self._shards:
                 self._context.nursery.start_soon(self._write_shard, shard)
+        # The drives are compared over a recent window of the body. A new one begins after every _WINDOW_BYTES.
         if self._window_left <= 0:
             now = trio.current_time()
             self._window_left = _WINDOW_BYTES
-            self._readings.append(
+            self._window_starts.append(
                 {shard.position: shard.drive_clock.read(now) for shard in self._shards}
             )
-        size = len(blocks[0]) * self._header.block
-        self._window_left -= size
-        self._steps = max(self._steps, size / _STEP_BYTES)
+        shard_bytes = len(blocks[0]) * self._header.block
+        self._window_left -= shard_bytes
+        self._steps = max(self._steps, shard_bytes / _STEP_BYTES)
         for shard in self._shards:
             shard.put(blocks[shard.position], lease)
             # Blocks that fit into the buffers of a full link would make its drives seem idle beside the laggard.
@@ -171,12 +176,16 @@ class Staging:
 
     @property
     def is_busy(self) -> bool:
-        """See WatchedWrite."""
+        """Whether any drive has work to do for this body. See WatchedWrite."""
         return any(shard.is_busy for shard in self._shards)
 
     def find_laggards(self, now: float) -> list[DriveId]:
-        """See WatchedWrite. A drive that serves P processes in turn seems up to P times slower to each of them."""
-        before = self._readings[0]
+        """Returns the drives that hold this write up, because they were far busier than the others in its last window.
+
+        A drive that serves P processes in turn seems up to P times slower to each of them, so the tolerance grows with
+        the number of busy processes. It does not for a drive that has long completed nothing at all.
+        """
+        before = self._window_starts[0]
         factor = _FACTOR * (1 + self._context.waits.count_sharers())
 
         def measure(shard: ShardQueue) -> BusyTime:
@@ -187,7 +196,7 @@ class Staging:
             allowed = 2 * _FACTOR if is_silent else factor
             return BusyTime(seconds, shard.position, shard.drive.cost, allowed)
 
-        laggards = self._compare([measure(shard) for shard in self._shards])
+        laggards = self._find_slower([measure(shard) for shard in self._shards])
         if not laggards:
             return []
         # The other drives may only seem fast, because their blocks wait in the buffers of a connection.
@@ -196,7 +205,11 @@ class Staging:
         return [shard.drive.drive_id for shard in self._select(laggards) if shard.is_busy]
 
     def review(self, slow: Collection[DriveId], seconds: float, now: float) -> None:
-        """See WatchedWrite. If no shard has made progress for too long, all drives that have work are dropped."""
+        """Drops the shards that are not worth waiting for. `seconds` have passed since the last call.
+
+        If no shard has made progress for too long, all drives that have work are dropped. Otherwise the `slow` drives
+        are, provided that the body can do without them.
+        """
         self._stalled_seconds += seconds
         if self._stalled_seconds >= self._context.settings.stage_seconds * self._steps:
             self._drop({shard.position for shard in self._shards if shard.is_busy})
@@ -224,10 +237,11 @@ class Staging:
             BusyTime(shard.own_clock.read(now), shard.position, shard.drive.cost, _FACTOR)
             for shard in self._shards
         ]
-        keeping_up = PositionSet.of(self._on_trial) - self._compare(times)
+        keeping_up = PositionSet.of(self._on_trial) - self._find_slower(times)
         return late - keeping_up
 
-    def _compare(self, times: Sequence[BusyTime]) -> PositionSet:
+    def _find_slower(self, times: Sequence[BusyTime]) -> PositionSet:
+        """Returns the positions that were far busier than the others, of which a majority always remains."""
         code = self._target.code
         return find_laggards(times, fewest=self._majority, needed=durable_shards(code.k, code.n))
 
@@ -238,6 +252,7 @@ class Staging:
         return can_go_on and self._choice.can_spare(positions, active, PositionSet.of(self._full))
 
     def _spare(self, positions: PositionSet) -> None:
+        """Drops shards for being slow. Unlike a drive that has failed, a later attempt may use theirs again."""
         self._spared |= self._active.intersection(positions)
         self._drop(positions)
 
@@ -253,6 +268,7 @@ class Staging:
                 shard.measure_exactly()
 
     def _end_trial(self, shard: ShardQueue, *, has_kept_up: bool) -> None:
+        """Reports the result of a slow drive's trial to its circuit breaker, if this shard was one."""
         if shard.position in self._on_trial:
             self._on_trial.remove(shard.position)
             drive = shard.drive.drive_id
@@ -277,7 +293,7 @@ class Staging:
                     if self._on_trial and (shard.is_durable or shard.written >= _TRIAL_CHUNKS):
                         self._end_trial(shard, has_kept_up=True)
                     # Admission follows the rate at which bodies are stored, which is that of their slowest shard.
-                    if size and self._active <= self._written and self._is_hindmost(shard):
+                    if size and self._active <= self._written and self._is_furthest_behind(shard):
                         seconds = shard.own_clock.read(trio.current_time()) - busy_before
                         self._ticket.note_stored(size * self._header.k, seconds)
                     self._note_change()
@@ -291,13 +307,15 @@ class Staging:
             if not shard.is_durable:
                 self._drop({position})
 
-    def _is_hindmost(self, shard: ShardQueue) -> bool:
+    def _is_furthest_behind(self, shard: ShardQueue) -> bool:
+        """Returns whether no other shard has written fewer chunks."""
         return all(other.written >= shard.written for other in self._shards)
 
     def _select(self, positions: Container[int]) -> list[ShardQueue]:
         return [shard for shard in self._shards if shard.position in positions]
 
     def _drop(self, positions: Container[int]) -> None:
+        """Aborts the shards at these positions, which the body then lacks until they are repaired."""
         for shard in self._select(positions):
             self._shards.remove(shard)
             self._active.remove(shard.position)
@@ -307,6 +325,7 @@ class Staging:
         self._note_change()
 
     def _note_full(self, position: int) -> None:
+        """Records that a drive is out of space, for this body and for later ones of a similar size."""
         self._full.add(position)
         self._context.full_drives.note_refusal(self._target.drives[position], self._size_hint)
 
@@ -335,14 +354,17 @@ class Staging:
             self._changed.wake()
 
     def _require_enough(self) -> None:
-        have = len(self._shards)
+        """Raises the error that explains why the write cannot succeed any more, if that is so."""
+        remaining = len(self._shards)
         if self._refusal:
             raise OverloadedError(self._refusal)
         if self._is_too_full:
-            count = len(self._full)
+            full = len(self._full)
             n = self._target.code.n
-            raise StorageFullError(f"{count} of {n} drives are out of space for this object")
-        if have < self._needed:
+            raise StorageFullError(f"{full} of {n} drives are out of space for this object")
+        if remaining < self._needed:
             if self._full:
-                raise StorageFullError(f"{have} of {self._needed} needed drives have free space")
-            raise QuorumError(self._needed, have, "can take shards")
+                raise StorageFullError(
+                    f"{remaining} of {self._needed} needed drives have free space"
+                )
+            raise QuorumError(self._needed, remaining, "can take shards")
