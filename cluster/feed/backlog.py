@@ -33,6 +33,7 @@ async def read_backlog_of(registers: RegisterClient, prefix: str) -> FeedBacklog
     rows = [row for row in rows if segment_subscriber(row).startswith(prefix)]
     usage = await read_usage(registers, map(bucket_of, rows))
     for row, counts in zip(rows, usage, strict=True):
+        # The size of a segment is its number of changes, so `counts.bytes` is the length of the queue.
         add(segment_subscriber(row), max(counts.bytes, 1), segment_oldest_ms(row))
     return FeedBacklog(as_of_ms, backlogs)
 
@@ -40,6 +41,10 @@ async def read_backlog_of(registers: RegisterClient, prefix: str) -> FeedBacklog
 async def _read_outboxes(
     registers: RegisterClient, start: RowKey
 ) -> tuple[set[PendingChange], RowKey | None]:
+    """Returns the distinct changes in one page of the drives' outboxes, and the row at which to continue, if any.
+
+    A copy without a ballot is corrupt on its drive, so that row is read from a quorum instead.
+    """
     copies, following = await scan_outboxes(registers, start, None)
     encoded = {copy.encoded for copy in copies if copy.ballot is not None}
     changes = {change for state in encoded for change in decode_state(state).changes}

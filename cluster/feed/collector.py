@@ -39,27 +39,33 @@ class ChangeCollector:
     def __init__(self, registers: RegisterClient, settings: FeedSettings) -> None:
         self._registers = registers
         self._settings = settings
-        self._ready: dict[RowKey, ChosenChanges] = {}
-        # To be searched, each for the changes of these partitions that have this age.
+        self._ready: dict[RowKey, ChosenChanges] = {}  # reported by the drives, and not queued yet
+        # The outboxes to search. For each of their partitions, the least age in seconds of a change to collect.
         self._overdue: dict[Outbox, dict[PartitionId, float]] = {}
-        # A write may bring back changes that it read before they were dropped. This avoids most such duplicates.
+        # For recent rows, the ballot up to which their changes are queued. A write may bring back changes that it read
+        # before they were dropped, and this avoids most such duplicates.
         self._queued: SizedCache[RowKey, Ballot] = SizedCache(_QUEUED_BYTES)
         self._woken = trio.Event()
         self._pause = trio.CancelScope()
 
     def add_chosen(self, row: RowKey, chosen: Register) -> None:
-        """Takes a chosen state that has changes."""
+        """Notes that a chosen state of a row has changes, which the next batch then queues."""
         changes = chosen.state.changes
         if len(self._ready) < _READY_ROWS or row in self._ready:
             self._ready[row] = ChosenChanges(chosen.ballot, changes)
         if len(changes) >= self._settings.urgent_changes:
-            self._pause.cancel()  # every write of the key carries them
+            # Every write of the key has to carry these changes, so the next batch starts at once.
+            self._pause.cancel()
         self._woken.set()
 
     def search(self, outbox: Outbox, ages: Mapping[PartitionId, float]) -> None:
-        """Requests that the changes in an outbox be collected that are at least as many seconds old as `ages` says."""
-        known = self._overdue.setdefault(outbox, {})
-        known |= {key: min(age, known.get(key, math.inf)) for key, age in ages.items()}
+        """Has an outbox searched soon for changes that are still waiting there.
+
+        `ages` gives, for each partition to search, how many seconds old a change must be. 0 stands for every change.
+        """
+        requested = self._overdue.setdefault(outbox, {})
+        for partition, age in ages.items():
+            requested[partition] = min(age, requested.get(partition, math.inf))
         self._woken.set()
 
     async def run(self) -> None:
@@ -84,8 +90,12 @@ class ChangeCollector:
         await self._queue(ready)
 
     async def _search(self, outbox: Outbox, ages: Mapping[PartitionId, float]) -> None:
+        """Reads through an outbox, and queues the changes of the rows that have one as old as `ages` demands."""
         now_ms = self._registers.clock.tick().hlc
-        until_ms = {key: now_ms - 1000 * age if age else math.inf for key, age in ages.items()}
+        # The latest time of an overdue change, by partition. The changes of other partitions are never overdue.
+        until_ms = {
+            partition: now_ms - 1000 * age if age else math.inf for partition, age in ages.items()
+        }
         cursor: RowKey | None = AFTER_SYSTEM
         while cursor is not None:
             with trio.fail_after(_DRIVE_SECONDS):
@@ -100,13 +110,18 @@ class ChangeCollector:
                 await self._queue_ready()  # a long search must not let a hot key grow
 
     async def _queue_overdue(self, copies: Sequence[ScanRow]) -> None:
-        """Reads only the rows about which nothing is known, so that a node that lags does not add to its own load."""
+        """Queues the changes of the rows of which a search has found these copies.
+
+        A drive's copy may not be chosen, so the row must be read from a quorum. That is skipped if its changes are
+        queued already, or are about to be, so that a node that lags does not add to its own load.
+        """
         known = dict[RowKey, ChosenChanges]()
         unknown = list[RowKey]()
         for copy in copies:
-            through = self._queued.get(copy.row)
-            if through is not None and through.pack() >= (copy.ballot or b""):
-                known[copy.row] = ChosenChanges(through, ())  # the drive may have missed the drop
+            queued_through = self._queued.get(copy.row)
+            if queued_through is not None and queued_through.pack() >= (copy.ballot or b""):
+                # The drive may have missed the request to drop them. An entry without changes repeats it.
+                known[copy.row] = ChosenChanges(queued_through, ())
             elif copy.row not in self._ready:
                 unknown.append(copy.row)
 
@@ -118,6 +133,7 @@ class ChangeCollector:
         await self._queue(known)
 
     async def _queue(self, rows: Mapping[RowKey, ChosenChanges]) -> None:
+        """Moves the changes of these rows to their queues, and remembers how far each row is done."""
         unqueued = {row: self._without_queued(row, chosen) for row, chosen in rows.items()}
         await queue_changes(self._registers, unqueued)
         for row, chosen in unqueued.items():
@@ -125,10 +141,11 @@ class ChangeCollector:
                 self._queued.put(row, chosen.ballot, _ENTRY_BYTES + len(row))
 
     def _without_queued(self, row: RowKey, chosen: ChosenChanges) -> ChosenChanges:
-        through = self._queued.get(row)
-        if through is None:
+        """Returns the changes of a row without those that this node has queued already."""
+        queued_through = self._queued.get(row)
+        if queued_through is None:
             return chosen
-        newer = [change for change in chosen.changes if change.sequencer > through]
+        newer = [change for change in chosen.changes if change.sequencer > queued_through]
         return ChosenChanges(chosen.ballot, newer)
 
 

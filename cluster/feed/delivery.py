@@ -41,21 +41,27 @@ class FeedConsumer:
 
 @attrs.define
 class _Progress:
-    """Where the unprocessed segments of a queue may begin.
+    """Where the unprocessed segments of a queue may begin. Each cursor is None if it has nothing to do.
 
-    One cursor skips deferred segments, so that they delay no others. A second one makes rounds of retries.
+    A segment is fresh until it is first offered, and deferred if the consumer has then left some of its changes. One
+    cursor skips deferred segments, so that they delay no others. A second one retries them in rounds.
     """
 
-    fresh: RowKey | None = None
-    retry: RowKey | None = None  # in the current round
-    next_round: RowKey | None = None
+    fresh: RowKey | None = None  # the first segment that has not been offered
+    retry: RowKey | None = None  # where the current round of retries continues
+    next_round: RowKey | None = None  # the first segment that waits for the next round
     next_round_at: float = math.inf
-    rounds: int = 0
+    rounds: int = 0  # since nothing was deferred; the delay doubles with each
     woken: trio.Event = attrs.field(factory=trio.Event)
 
 
 def _earlier(row: RowKey | None, other: RowKey | None) -> RowKey | None:
-    return other if row is None else row if other is None else min(row, other)
+    """Returns the lower of two cursors, ignoring one that is None."""
+    if row is None:
+        return other
+    if other is None:
+        return row
+    return min(row, other)
 
 
 class QueueDelivery:
@@ -98,18 +104,21 @@ class QueueDelivery:
         self._scope.cancel()
 
     async def _watch_queues(self) -> None:
-        """Finds the queues that are not empty: at once, and rarely from the first segment on.
+        """Looks for queues that are not empty, at the start and then every `rescan_seconds`. Runs until cancelled.
 
-        `add_segment` normally tells of every segment, but the leader's drive can miss one until its next repair.
+        `add_segment` normally tells of every segment, but the leader's drive can miss one until its next repair. The
+        search is not repeated until the consumer has had a segment, so that an unused feed costs nothing.
         """
         while True:
             for row in await self._find_queues():
+                # The queue may hold segments of both kinds, so both cursors start at its first one.
                 self.add_segment(row, is_deferred=False)
                 self.add_segment(row, is_deferred=True)
             await self._is_used.wait()
             await trio.sleep(self._settings.rescan_seconds)
 
     async def _find_queues(self) -> Sequence[RowKey]:
+        """Returns the first segment of each queue, and retries for as long as the drives do not answer."""
         while True:
             try:
                 return await first_segments(self._registers)
@@ -117,7 +126,10 @@ class QueueDelivery:
                 await trio.sleep(self._settings.review_seconds)
 
     def add_segment(self, row: RowKey, *, is_deferred: bool) -> None:
-        """Takes note of a segment that has been written, of any subscriber."""
+        """Makes sure that a new segment is offered, if it is for this consumer and this node leads its queue.
+
+        It moves a cursor of the queue back to the segment, and starts the task of that queue if it has none.
+        """
         subscriber = segment_subscriber(row)
         if self._nursery is None or not subscriber.startswith(self._consumer.prefix):
             return  # without a nursery, `run` has yet to find the queues
@@ -126,7 +138,8 @@ class QueueDelivery:
         if progress is None:
             if not self._is_leader(row):
                 return
-            progress = self._queues[subscriber] = _Progress()
+            progress = _Progress()
+            self._queues[subscriber] = progress
             queue = ChangeQueue(self._registers, subscriber)
             self._nursery.start_soon(self._serve, queue, progress)
         if is_deferred:
@@ -136,11 +149,13 @@ class QueueDelivery:
         progress.woken.set()
 
     def _defer(self, progress: _Progress, row: RowKey) -> None:
+        """Includes a segment in the next round of retries, and schedules that round if it is the first."""
         if progress.next_round is None:
             progress.next_round_at = trio.current_time() + self._delay(progress.rounds)
         progress.next_round = _earlier(progress.next_round, row)
 
     def _delay(self, failures: int) -> float:
+        """Returns the seconds to wait after so many consecutive failures, which double up to a limit."""
         settings = self._settings
         return min(
             settings.first_retry_seconds * 2.0 ** min(failures, 32), settings.last_retry_seconds
@@ -149,19 +164,24 @@ class QueueDelivery:
     async def _serve(self, queue: ChangeQueue, progress: _Progress) -> None:
         """Alternates between batches of deferred and of fresh segments, until there are none of either."""
         while progress.fresh or progress.retry or progress.next_round:
-            if progress.retry is None and trio.current_time() >= progress.next_round_at:
+            is_round_due = progress.retry is None and trio.current_time() >= progress.next_round_at
+            if is_round_due:
                 progress.retry = progress.next_round
                 progress.next_round = None
                 progress.next_round_at = math.inf
-                progress.rounds = progress.rounds + 1
+                progress.rounds += 1
             if progress.retry is not None:
-                progress.retry = await self._persist(queue, progress, progress.retry, is_retry=True)
+                progress.retry = await self._deliver_batch(
+                    queue, progress, progress.retry, is_retry=True
+                )
             if progress.fresh is not None:
                 start = progress.fresh
                 progress.fresh = None
-                following = await self._persist(queue, progress, start, is_retry=False)
+                following = await self._deliver_batch(queue, progress, start, is_retry=False)
+                # `add_segment` may have set the cursor again during the delivery.
                 progress.fresh = _earlier(progress.fresh, following)
             elif progress.retry is None and progress.next_round is not None:
+                # Only deferred segments are left. Wait for their round, or for a new segment.
                 progress.woken = trio.Event()
                 with trio.move_on_at(progress.next_round_at):
                     await progress.woken.wait()
@@ -169,39 +189,48 @@ class QueueDelivery:
                 progress.rounds = 0
         del self._queues[queue.subscriber]
 
-    async def _persist(
+    async def _deliver_batch(
         self, queue: ChangeQueue, progress: _Progress, start: RowKey, *, is_retry: bool
     ) -> RowKey | None:
-        """Offers one batch until the subscriber takes it, and returns where to continue."""
-        done: list[RowKey | None] = []
+        """Reads one batch of segments from `start` on, and offers it, again and again until the subscriber answers.
+
+        Only a retry includes deferred segments. Returns the row at which to continue, or None at the end of the queue.
+        """
+        following: RowKey | None = None
+        is_done = False
 
         async def attempt() -> None:
+            nonlocal following, is_done
             with suppress(ClusterError, SubscriberUnavailableError):
                 segments, following = await queue.read(start, skips_deferred=not is_retry)
                 if self._is_leader(queue.first_row):
                     await self._offer(queue, progress, segments)
-                    done.append(following)
+                    is_done = True
 
         for failures in count():
             await run_isolated(attempt, task=f"delivery to {queue.subscriber}", emit=self._emit)
-            if done:
+            if is_done:
                 break
             await trio.sleep(self._delay(failures))
-        return done[0]
+        return following
 
     async def _offer(
         self, queue: ChangeQueue, progress: _Progress, segments: Sequence[QueueSegment]
     ) -> None:
+        """Passes the changes of segments to the consumer, removes those that it has processed, and defers the rest."""
         changes = in_order(segments)
         left = set(await self._deliver(queue.subscriber, changes)) if changes else set()
         await queue.settle(segments, left)
         for segment in segments:
-            if not segment.changes or (left and not left.isdisjoint(segment.changes)):
+            is_unreadable = not segment.changes
+            has_changes_left = bool(left) and not left.isdisjoint(segment.changes)
+            if is_unreadable or has_changes_left:
                 self._defer(progress, segment.row)
 
     async def _deliver(
         self, subscriber: str, changes: Sequence[ObjectChange]
     ) -> Collection[ObjectChange]:
+        """Calls the consumer, updates the meters, and returns the changes that it has not processed."""
         try:
             left = await self._consumer.deliver(subscriber, changes)
         except SubscriberUnavailableError:

@@ -5,7 +5,6 @@ the owner of the queue, counted in a system document, and then removed (I23).
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
 
 import attrs
 import msgspec
@@ -130,20 +129,20 @@ class QueueLimiter:
             await self._is_due.wait()
             self._is_due = trio.Event()
             self._bytes_until_due = _LEAST_STEP
-            with suppress(ClusterError):
-                step = min(await self._enforce() // 2, _MOST_STEP)
-                self._bytes_until_due += max(step - _LEAST_STEP, 0)
+            try:
+                headroom = await self._enforce()
+            except ClusterError:
+                self._is_due.set()
+                await trio.sleep(_RETRY_SECONDS)
                 continue
-            self._is_due.set()
-            await trio.sleep(_RETRY_SECONDS)
+            # The least step was granted above, so that the segments written during the measurement count against it.
+            step = min(headroom // 2, _MOST_STEP)
+            self._bytes_until_due += max(step - _LEAST_STEP, 0)
 
     async def _enforce(self) -> int:
         """Trims the queues if they exceed their limit, and returns by how many bytes they may then grow."""
-        sizes = {
-            name: size
-            for name, size in (await measure_queues(self.registers)).items()
-            if (owner := self.find_owner(name)) is not None and owner.on_overflow is not None
-        }
+        measured = await measure_queues(self.registers)
+        sizes = {name: size for name, size in measured.items() if self._is_limited(name)}
         if not sizes:
             return 0
         limit = await self.find_limit()
@@ -154,6 +153,11 @@ class QueueLimiter:
         for name, changes in plan_overflow(sizes, target).items():
             await self._trim(name, changes)
         return limit - target
+
+    def _is_limited(self, subscriber: str) -> bool:
+        """Returns whether a queue has an owner that allows its changes to overflow."""
+        owner = self.find_owner(subscriber)
+        return owner is not None and owner.on_overflow is not None
 
     async def _trim(self, subscriber: str, wanted: int) -> None:
         """Removes the oldest segments of a queue until `wanted` changes are gone."""
@@ -169,16 +173,18 @@ class QueueLimiter:
             if following is None:
                 return
             start = following
-            wanted = wanted - len(changes)
+            wanted -= len(changes)
 
     async def _remove(
         self, queue: ChangeQueue, segments: Sequence[QueueSegment], count: int, *, are_lost: bool
     ) -> None:
+        """Counts and reports the `count` changes of these segments as overflowed, and then deletes the segments."""
         name = queue.subscriber
         now_ms = self.registers.wall_ms()
 
         def add(old: dict[str, Overflow]) -> dict[str, Overflow]:
-            new = old | {name: Overflow(old.get(name, Overflow()).changes + count, now_ms)}
+            earlier = old.get(name, Overflow())
+            new = old | {name: Overflow(earlier.changes + count, now_ms)}
             oldest_first = sorted(new, key=lambda subscriber: new[subscriber].last_ms)
             return {
                 subscriber: new[subscriber] for subscriber in oldest_first[-_REMEMBERED_QUEUES:]
@@ -200,7 +206,8 @@ def plan_overflow(sizes: Mapping[str, QueueSize], target: int) -> dict[str, int]
     smallest_first = sorted(sizes, key=lambda name: sizes[name].bytes)
     for done, name in enumerate(smallest_first):
         size = sizes[name]
-        kept = min(size.bytes, left // (len(sizes) - done))
+        equal_share = left // (len(sizes) - done)
+        kept = min(size.bytes, equal_share)
         left -= kept
         if kept < size.bytes:
             plan[name] = size.changes - size.changes * kept // size.bytes

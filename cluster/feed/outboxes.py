@@ -62,9 +62,9 @@ async def queue_changes(registers: RegisterClient, rows: Mapping[RowKey, ChosenC
         _QUEUED.add(len(queues[subscriber]))
 
     await run_for_each(list(queues), append, _AT_ONCE)
-    named = [RowAt(row, chosen.ballot) for row, chosen in rows.items()]
-    for start in range(0, len(named), _DROPS_AT_ONCE):
-        batch = named[start : start + _DROPS_AT_ONCE]
+    queued_rows = [RowAt(row, chosen.ballot) for row, chosen in rows.items()]
+    for start in range(0, len(queued_rows), _DROPS_AT_ONCE):
+        batch = queued_rows[start : start + _DROPS_AT_ONCE]
         for drives, held in group_by_drives(registers, batch):
             drop = DropChanges(rows=held)
             for drive in drives:
@@ -100,14 +100,17 @@ async def scan_outboxes(
         query = await registers.query_key_space(
             KeySpace.OBJECTS, partial(_scan_request, start, stop), usual_seconds=0
         )
-    except StaleBucketError:  # the changes of a bucket are queued before it is deleted
+    except StaleBucketError:
+        # `start` is in a deleted bucket. Its changes were queued before that, so the scan skips to the next bucket.
         following = successor(bucket_of(start))
         if following is None or (stop is not None and following >= stop):
             return [], None
         return [], RowKey(following)
     pages = query.pages.values()
+    # The pages are complete together only up to the row at which the shortest of them ends.
     end = min((page.next for page in pages if page.next is not None), default=None)
-    return [copy for page in pages for copy in page.rows if end is None or copy.row < end], end
+    copies = [copy for page in pages for copy in page.rows if end is None or copy.row < end]
+    return copies, end
 
 
 def _scan_request(start: RowKey, stop: RowKey | None, epoch: int, _: float) -> Scan:
@@ -131,7 +134,8 @@ async def flush_bucket(registers: RegisterClient, bucket: BucketId) -> None:
     start = RowKey(bucket)
     stop = None if end is None else RowKey(end)
     for _ in range(_FLUSH_POLLS):
-        if await scan_outboxes(registers, start, stop) == ([], None):
+        copies, following = await scan_outboxes(registers, start, stop)
+        if not copies and following is None:
             return
         await trio.sleep(_FLUSH_POLL_SECONDS)
     cursor: RowKey | None = start

@@ -79,9 +79,10 @@ class ChangeQueue:
     async def read(
         self, start: RowKey, *, skips_deferred: bool = False, least: int = SEGMENT_CHANGES
     ) -> tuple[list[QueueSegment], RowKey | None]:
-        """Returns up to 32 segments, ending once they have `least` changes, and where to continue, or None at the end.
+        """Reads segments from the row `start` on. Returns them, and the row at which to continue, or None at the end.
 
-        With `skips_deferred`, the result may be empty before the end.
+        It stops once they have `least` changes together, or after _SEGMENTS_AT_ONCE rows. With `skips_deferred`, the
+        result may be empty before the end.
         """
         span = Span(
             start=start,
@@ -113,6 +114,7 @@ class ChangeQueue:
         return [scanned.state.versions[0] for scanned in rows if scanned.state is not None]
 
     async def _read_changes(self, row: RowKey, segment: Version) -> Sequence[ObjectChange]:
+        """Returns the changes of a segment, or none if they are corrupt or on no drive that answers."""
         assert segment.body is not None
         with suppress(CorruptError):  # it must not block the rest of the queue
             if data := await self._registers.read_body(self._ref(row), segment.body):
@@ -130,6 +132,7 @@ class ChangeQueue:
             if not changes:
                 await self._registers.commit(self._ref(segment.row), DeleteVersion())
             elif len(changes) < len(segment.changes) or not segment.is_deferred:
+                # A deferred segment of which nothing was processed needs no write.
                 with suppress(PreconditionError):  # another node has processed all of them
                     await self._write(segment.row, changes, _DEFERRED, (Present(),))
 
@@ -143,6 +146,7 @@ class ChangeQueue:
         attributes: bytes = b"",
         expect: tuple[Precondition, ...] = (),
     ) -> None:
+        """Stores a segment. Its size is the number of its changes, so that the totals of the drives count these."""
         data = _encoder.encode(changes)
         size = len(changes)
         await self._registers.write_value(
@@ -164,5 +168,6 @@ async def first_segments(registers: RegisterClient) -> list[RowKey]:
         if page:
             if is_segment(page[0].row):
                 rows.append(page[0].row)
+            # The rows of a queue share a prefix, like those of a bucket. This skips to the next queue.
             cursor = end_of(bucket_of(page[0].row))
     return rows

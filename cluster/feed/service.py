@@ -132,7 +132,8 @@ class ChangeFeed(SubscriberQueues):
         own = self._own()
         if not members.readers:  # a forced recovery has replaced all drives of the partition
             return {}
-        first = (partition >> INDEX_SHIFT) % len(members.readers)
+        partition_index = partition >> INDEX_SHIFT
+        first = partition_index % len(members.readers)
         drives = [
             members.drives[position]
             for position in (*members.readers[first:], *members.readers[:first])
@@ -214,6 +215,7 @@ class ChangeFeed(SubscriberQueues):
             self._collector.search(outbox, ages)
 
     def _lead(self, outboxes: dict[PartitionId, Outbox]) -> None:
+        """Becomes the leader of these partitions, listens to their outboxes, and starts all deliveries."""
         self._leading = outboxes
         for outbox in outboxes.values():
             outbox.on_chosen = partial(self._on_chosen, outbox)
@@ -221,6 +223,7 @@ class ChangeFeed(SubscriberQueues):
             self._start_delivery(serving)
 
     def _resign(self) -> None:
+        """Gives up the lead of all partitions, and stops the limiter and the deliveries."""
         self._leading = {}
         if self._limiter is not None:
             self._limiter = None
@@ -231,6 +234,8 @@ class ChangeFeed(SubscriberQueues):
                 serving.delivery = None
 
     def _start_limiter(self, nursery: trio.Nursery) -> None:
+        """Starts the task that keeps the queues within their limit, until `_resign` cancels it."""
+
         async def find_limit() -> int:
             return self.limit(await self._drive_statuses())
 
@@ -252,19 +257,28 @@ class ChangeFeed(SubscriberQueues):
             limiter.check_soon()
         nursery.start_soon(run)
 
+    def _is_leader(self, row: RowKey) -> bool:
+        """Returns whether this node has the first voting drive of a row's partition, by the drives' present states."""
+        ranks = self._own_outboxes(partition_of(self._layout().mask, row))
+        return 0 in ranks
+
     def _start_delivery(self, serving: _Serving) -> None:
         serving.delivery = QueueDelivery(
             self._registers,
             serving.consumer,
             self._settings,
             self._emit,
-            lambda row: 0 in self._own_outboxes(partition_of(self._layout().mask, row)),
+            self._is_leader,
         )
         serving.nursery.start_soon(serving.delivery.run)
 
     def _on_chosen(
         self, outbox: Outbox, partition: PartitionId, row: RowKey, chosen: Register
     ) -> None:
+        """Handles the report of a local drive that a state is chosen, if that drive leads the row's partition.
+
+        A record with changes goes to the collector. A new segment of a queue goes to the limiter and to the deliveries.
+        """
         if self._leading.get(partition) is not outbox:
             return
         assert self._collector is not None

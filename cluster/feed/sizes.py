@@ -41,15 +41,23 @@ async def measure_queues(registers: RegisterClient) -> dict[str, QueueSize]:
 
 
 async def _measure(registers: RegisterClient, first: RowKey, counts: Counts) -> QueueSize:
+    """Estimates the size of the queue that begins with the segment `first`, from samples of its segments.
+
+    In the drives' totals for a queue, `versions` is the number of segments, and `bytes` the number of changes.
+    """
     queue = ChangeQueue(registers, segment_subscriber(first))
     oldest_ms = segment_oldest_ms(first)
-    changes = 0
-    size = 0
-    for point in _SAMPLE_POINTS if counts.versions > _SAMPLED_SEGMENTS else _SAMPLE_POINTS[:1]:
+    segments = counts.versions
+    changes = counts.bytes
+    # The first sample covers a short queue completely.
+    points = _SAMPLE_POINTS if segments > _SAMPLED_SEGMENTS else _SAMPLE_POINTS[:1]
+    sampled_changes = 0
+    sampled_bytes = 0
+    for point in points:
         since_ms = oldest_ms + int(point * max(0, registers.wall_ms() - oldest_ms))
         for segment in await queue.list_segments(since_ms, _SAMPLED_SEGMENTS):
             assert segment.body is not None
-            changes = changes + segment.size
-            size = size + segment.body.size
-    total = counts.bytes * size // max(changes, 1) + counts.versions * SEGMENT_BYTES
-    return QueueSize(counts.bytes, total, oldest_ms)
+            sampled_changes += segment.size
+            sampled_bytes += segment.body.size
+    change_bytes = changes * sampled_bytes // max(sampled_changes, 1)
+    return QueueSize(changes, change_bytes + segments * SEGMENT_BYTES, oldest_ms)

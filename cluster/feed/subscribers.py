@@ -40,9 +40,9 @@ class SubscriberQueues:
         return sorted(changes, key=lambda change: (change.time_ms, change.sequencer))[:limit]
 
     async def drain(self, subscriber: str, deliver: Deliver) -> None:
-        """Offers each change in a queue to `deliver` once, even if it is served.
+        """Offers each change in a queue to `deliver` once, and removes those that it has processed.
 
-        Raises the errors of `deliver`, and ClusterError.
+        A regular delivery may be serving the queue at the same time. Raises the errors of `deliver`, and ClusterError.
         """
         queue = ChangeQueue(self._registers, subscriber)
         cursor: RowKey | None = queue.start
