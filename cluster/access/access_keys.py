@@ -182,11 +182,15 @@ class AccessKeys:
         return sealed, version.version_ballot
 
     async def _is_root(self, access_key: str) -> bool:
+        """Returns whether this is the id of the root key pair."""
         sealed, ballot = await self._read_root()
         return ballot is not None and self._editor.vault.unseal(sealed).access_key == access_key
 
     async def _change_root(self, change: Callable[[bytes], bytes]) -> None:
-        # This is a compare-and-set, so that a slow write with an old master key cannot undo the rewrapping.
+        """Replaces the encrypted root key pair by what `change` returns for it, under the current master key.
+
+        This is a compare-and-set, so that a slow write with an old master key cannot undo the rewrapping.
+        """
         editor = self._editor
         for _ in range(_MAX_TRIES):
             old, ballot = await self._read_root()

@@ -46,7 +46,7 @@ class _Read:
 
     done: trio.Event = attrs.field(factory=trio.Event)
     is_outdated: bool = False  # the register has changed since the read began
-    error: str | None = None
+    error: str | None = None  # why it has failed
 
 
 class AccessKeyLookup:
@@ -67,7 +67,7 @@ class AccessKeyLookup:
         self._vault = vault
         self._nursery = nursery
         self.leases = Leases(settings if settings is not None else LeaseSettings())
-        # Emptied when any record changes.
+        # The holders that were resolved lately. The cache is emptied when any record changes.
         self._answers: SizedCache[str | Session, Resolved] = SizedCache(_ANSWERS_BYTES)
         self._answers_as_of = 0
         self._reads: dict[bytes, _Read] = {}
@@ -88,12 +88,13 @@ class AccessKeyLookup:
             UnavailableError: No quorum responds, and the cached records are too old.
             OverloadedError: Too many unknown keys are being looked up.
         """
-        since = trio.current_time()
+        asked_at = trio.current_time()
         answer = self._find_answer(access_key)
-        if answer is not None and answer.began >= since - self.leases.settings.lease:
+        if answer is not None and answer.began >= asked_at - self.leases.settings.lease:
             return answer.holder
         for _ in range(_MAX_ROUNDS):
-            step = resolve_key(access_key, self.leases, now=trio.current_time(), since=since)
+            # Each round reads the records that the previous one has led to, such as the user of a key.
+            step = resolve_key(access_key, self.leases, now=trio.current_time(), since=asked_at)
             if isinstance(step, Resolved):
                 if step.holder is not None:
                     size = _ANSWER_BYTES + 4 * len(msgspec.msgpack.encode(access_key))
@@ -148,6 +149,7 @@ class AccessKeyLookup:
                 read.is_outdated = True
 
     def _extend_lease(self, name: bytes) -> bool:
+        """Lets the cached entry stand in for a failed read. Returns False if there is none, or it is too old."""
         return self.leases.extend_in_outage(name, trio.current_time())
 
     def _start_read(self, name: bytes) -> _Read:
@@ -159,7 +161,8 @@ class AccessKeyLookup:
         is_unknown = not has_record and self._looks_forged(name)
         if is_unknown:
             self._admit_unknown_key()
-        read = self._reads[name] = _Read()
+        read = _Read()
+        self._reads[name] = read
         self._nursery.start_soon(self._run_read, name, read, kept, is_unknown)
         return read
 
@@ -191,6 +194,10 @@ class AccessKeyLookup:
     async def _run_read(
         self, name: bytes, read: _Read, kept: LeaseEntry | None, is_unknown: bool
     ) -> None:
+        """Reads a register into the cache, and then wakes the requests that wait for `read`. It runs in its own task.
+
+        `kept` is the expired entry of the register, if any. `is_unknown` says that the read counts against MAX_UNKNOWN.
+        """
         began = trio.current_time()
         try:
             known, version_ballot = await self._read_record(name, kept)
@@ -217,7 +224,10 @@ class AccessKeyLookup:
     async def _read_record(
         self, name: bytes, kept: LeaseEntry | None
     ) -> tuple[KnownRecord | None, Ballot | None]:
-        """Returns the decrypted content of a register and its version ballot. Both are None if it is empty."""
+        """Returns the decrypted content of a register and its version ballot. Both are None if it is empty.
+
+        If the ballot is still that of the cached entry `kept`, the content is neither transferred nor decrypted again.
+        """
         if kept is not None:
             version_ballot = await read_version_ballot(self._registers, name)
             if version_ballot == kept.version_ballot:
@@ -237,6 +247,7 @@ class AccessKeyLookup:
         return record, version_ballot
 
     def _decrypt_key(self, key: AccessKey) -> KnownKey:
+        """Returns a key with its secret. Raises SealedError, or RecordError if the secret belongs to another key."""
         pair = self._vault.unseal(key.sealed)
         if pair.access_key != key.key_id:
             raise RecordError(f"access key {key.key_id} holds the secret of another key")

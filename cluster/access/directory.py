@@ -131,6 +131,7 @@ class Directory:
         return None if account is None else principal_id(name, account.account_id)
 
     async def _find_role_id(self, account: str, principal: str) -> str | None:
+        """Returns the id of the role that `principal` names, or None unless the account has such a role."""
         name = principal.removeprefix(ROLE_MARK)
         if not is_name(name):
             return None
@@ -250,6 +251,8 @@ class Directory:
         kind: type[WithPolicies],
         change: Callable[[tuple[str, ...]], tuple[str, ...]],
     ) -> None:
+        """Replaces the names of the policies that are attached to a user, group or role by the result of `change`."""
+
         def changed(old: WithPolicies) -> WithPolicies:
             return replace(old, policies=change(old.policies))
 
@@ -379,14 +382,16 @@ class Directory:
         """
         if name in BUILT_IN_POLICIES:
             raise ConfigError(f"policy {name} is built in")
-        first = Policy(name=check_name("policy", name), document=check_policy_size(name, document))
+        initial = Policy(
+            name=check_name("policy", name), document=check_policy_size(name, document)
+        )
 
         def changed(old: Policy | None) -> Policy:
             if old is None and exists:
                 raise NotFoundError("policy", name)
             if old is not None and exists is False:
                 raise ExistsError(f"policy {name} exists")
-            old = old or first
+            old = old or initial
             version = old.version if old.document == document else old.version + 1
             return Policy(name, document, version, details or old.details)
 
@@ -455,8 +460,10 @@ class Directory:
 
 
 def _abbreviate(names: Sequence[str]) -> str:
+    """Returns the first five names, for an error message."""
     return ", ".join(names[:5]) + (", …" if len(names) > 5 else "")
 
 
 def _policies(names: Sequence[str]) -> tuple[str, ...]:
+    """Returns policy names as a record stores them, sorted and distinct. Raises ConfigError if they are too many."""
     return sorted_names(names, "policies per user, group or role", MAX_POLICIES)

@@ -60,7 +60,11 @@ async def _notify_peer(peer: RemoteNode, names: Sequence[bytes]) -> None:
 
 
 def rewrap_record(record: R, vault: Vault, rng: Random) -> R:
-    """Returns the record with `Vault.rewrap` applied to its fields of bytes at any depth, so that none is forgotten."""
+    """Returns the record with all its secrets encrypted by the current master key, if a rotation is in progress.
+
+    Every field of bytes is offered to `Vault.rewrap`, at any depth, so that no secret is forgotten. That leaves all
+    bytes alone which the previous master key has not encrypted.
+    """
 
     def visit(value: Any) -> Any:
         if isinstance(value, bytes):
@@ -150,7 +154,10 @@ class RecordEditor:
         raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
 
     async def write(self, record: Record, over: Ballot | None) -> None:
-        """Writes a record over the given version, or None for a new one. Raises PreconditionError."""
+        """Writes a record, and announces the change. Raises PreconditionError if the register is not as expected.
+
+        `over` is the version ballot of the record to replace, or None if there must be none.
+        """
         # The caller may have encrypted a secret before a rotation activated another master key.
         record = rewrap_record(record, self.vault, self.runtime.rng)
         try:
@@ -161,7 +168,11 @@ class RecordEditor:
         await self.announce(document_name(record))
 
     async def announce(self, name: bytes, *, certain: bool = True) -> None:
-        """Invalidates a register here and on the peers. After one lease it stops waiting, as their copies expire."""
+        """Reports that a register has changed, and makes this process and its peers drop their cached copies.
+
+        `certain` is False if the outcome of the write is unknown. It waits for the peers for at most one lease, because
+        their copies have expired by then.
+        """
         record = name.decode().removeprefix("access/")
         self.runtime.emit(AccessChanged(record, None if certain else "unknown"))
         self._credentials.invalidate([name])

@@ -126,7 +126,7 @@ class KeyEncryptionKeys:
         return None
 
     async def find(self, secret_id: bytes, name: str = PLAIN) -> bytes:
-        """Returns the secret with this id. Raises the errors of `current`."""
+        """Returns the secret with this id of the key `name`, to decrypt an object. Raises the errors of `current`."""
         if await self._has_secret(secret_id, name):
             return self._decrypted[secret_id]
         await self._read()  # another node may have just created it
@@ -141,6 +141,7 @@ class KeyEncryptionKeys:
         )
 
     async def _has_secret(self, secret_id: bytes, name: str) -> bool:
+        """Returns whether a key has this secret, and it can be decrypted. If so, it is in `_decrypted` afterwards."""
         key = await self._find_key(name)
         return key is not None and any(
             secret.secret_id == secret_id and self._decrypt(secret) for secret in key.secrets
@@ -151,13 +152,18 @@ class KeyEncryptionKeys:
         return self._runtime.rng.randbytes(count)
 
     async def _find_key(self, name: str) -> KeyEncryptionKey | None:
-        """Returns an enabled key, or None for an automatic key that has not been created yet."""
+        """Returns an enabled key, or None for an automatic key that has not been created yet.
+
+        It reads the register first if the cached keys are too old. Raises NotFoundError, DisabledError,
+        UnavailableError.
+        """
         asked_at = trio.current_time()
         if self._is_outdated(name, asked_at):
             async with self._reading:
                 if self._is_outdated(name, asked_at):
                     await self._read()
-                while self._read_with is not self._held():
+                # A rotation may have changed the master keys during that read.
+                while self._read_with is not self._held_master_keys():
                     await self._read()
         key = self._keys.get(name)
         if key is None and name not in AUTOMATIC:
@@ -172,20 +178,22 @@ class KeyEncryptionKeys:
 
         The time of the request counts, so that one slow read serves all requests that were waiting when it began.
         """
-        if self._read_with is not self._held():
+        if self._read_with is not self._held_master_keys():
             return True
         is_known = name == PLAIN and name in self._keys  # the default key cannot be disabled
         return not is_known and asked_at >= self._read_at + _FRESH_SECONDS
 
-    def _held(self) -> MasterKeys | None:
+    def _held_master_keys(self) -> MasterKeys | None:
+        """Returns the master keys of this process, or None before they are loaded. A change yields a new object."""
         return self._vault.keys if self._vault.is_open else None
 
     def _may_encrypt(self, secret: _Secret) -> bool:
+        """Returns whether a secret can be decrypted, and does not depend on a rotation that may yet be cancelled."""
         return self._decrypt(secret) and secret.secret_id not in self._unusable
 
     def _decrypt(self, secret: _Secret) -> bool:
         """Decrypts and caches a secret, and returns whether that succeeded."""
-        held = self._held()
+        held = self._held_master_keys()
         if held is not self._master_keys:
             self._master_keys = held
             self._decrypted = {}
@@ -307,6 +315,7 @@ class KeyEncryptionKeys:
         await self._change(rewrap)
 
     def _rewrap_key(self, key: KeyEncryptionKey, previous: bytes | None) -> KeyEncryptionKey:
+        """Encrypts a key's secrets with the current master key, and adds one if `previous` protected the newest."""
         newest = next(filter(self._decrypt, reversed(key.secrets)), None)
         secrets = tuple(
             replace(secret, sealed=self._vault.rewrap(secret.sealed, self._runtime.rng))
@@ -325,30 +334,42 @@ class KeyEncryptionKeys:
         return self._with_secret(keys, name)
 
     def _with_secret(self, keys: _Keys, name: str, master_key: bytes | None = None) -> _Keys:
+        """Returns the keys with a new random secret for the key `name`, which is created if it does not exist.
+
+        The secret is encrypted with `master_key`, or by default with the current one.
+        """
         rng = self._runtime.rng
         secret_id = rng.randbytes(8)
         secret = rng.randbytes(32)
         pair = KeyPair(access_key=secret_id.hex(), secret_key=secret.hex())
         made = _Secret(secret_id, seal(pair, master_key or self._vault.key, rng))
-        key = keys.get(name) or KeyEncryptionKey(name, False, self._runtime.wall_ms(), ())
+        key = keys.get(name)
+        if key is None:
+            now_ms = self._runtime.wall_ms()
+            key = KeyEncryptionKey(name, disabled=False, created_ms=now_ms, secrets=())
         return keys | {name: replace(key, secrets=(*key.secrets, made))}
 
     # -- the document
 
     async def _read(self) -> None:
         begun = trio.current_time()
-        held = self._held()
+        held = self._held_master_keys()
         self._keep(await self._document.read(), begun, held)
 
     async def _change(self, change: Callable[[_Keys], _Keys]) -> None:
+        """Replaces the stored keys by what `change` returns for them, and caches the result. See Document.update."""
         begun = trio.current_time()
-        held = self._held()
+        held = self._held_master_keys()
         keys = await self._document.update(lambda old: tuple(change(_by_name(old)).values()))
         self._keep(keys, begun, held)
 
     def _keep(
         self, keys: Sequence[KeyEncryptionKey], begun: float, held: MasterKeys | None
     ) -> None:
+        """Caches the result of a read or a write, and forgets the decrypted secrets of keys that were deleted.
+
+        That operation started at the Trio time `begun`, when this process had the master keys `held`.
+        """
         before = self._keys
         self._keys = _by_name(keys)
         self._read_at = begun

@@ -147,6 +147,7 @@ class ClusterKeys:
             pair = keys.unseal(stored)
             if self.given is not None and self.given != pair:
                 pair = await self._reconcile(self.given, stored, keys, has_peers=has_peers)
+        # This configuration agrees with the cluster. Remembering it lets a later start recognize a changed one.
         if self._follows_changes and self.given in {None, pair}:
             await self._history.note_given(self.given, keys.current)
         self._check_well_known(pair)
@@ -160,7 +161,11 @@ class ClusterKeys:
     async def _reconcile(
         self, given: KeyPair, stored: bytes, keys: MasterKeys, *, has_peers: bool
     ) -> KeyPair:
-        """Returns the pair that is in force afterwards. `stored` is the cluster's, which differs from `given`."""
+        """Decides between the root key pair that this node was `given` and the cluster's different one, `stored`.
+
+        The given pair wins only if the operator evidently means to change it, and the cluster has never had it. Returns
+        the pair that is in force afterwards. Raises ConfigError if this node is not set up to adopt pairs at all.
+        """
         current = keys.unseal(stored)
         if self._adopts_given and not has_peers:
             is_intended = True
@@ -179,15 +184,18 @@ class ClusterKeys:
         return given
 
     async def _adopt(self, pair: KeyPair, stored: bytes, keys: MasterKeys) -> None:
+        """Makes `pair` the root key pair in the place of the encrypted pair `stored`, which becomes a former one."""
         await self._history.note_former(keys.unseal(stored))
         sealed = seal(pair, keys.current, self._runtime.rng)
         await self._access.access_keys.write_root(sealed, replaces=stored)
         self._runtime.emit(RootKeyPairReplaced(pair.access_key))
 
     async def _is_taken(self, pair: KeyPair) -> bool:
+        """Returns whether a user's access key has the id of this pair."""
         return await self._registers.read_document(key_name(pair.access_key)) is not None
 
     async def _read_root(self) -> bytes:
+        """Returns the encrypted root key pair of the cluster. Raises ConfigError if there is none."""
         root = await self._registers.read_document(ROOT)
         if root is None:
             raise ConfigError("this cluster has no root key pair yet: it was never started")
@@ -226,6 +234,7 @@ class ClusterKeys:
         return given
 
     async def _check_adoptable(self, pair: KeyPair, stored: bytes) -> None:
+        """Raises ConfigError if `pair` must not replace the encrypted root key pair `stored`. See `adopt_given`."""
         if await self._is_taken(pair):
             raise ConfigError(
                 f"a user has the access key {pair.access_key}: configure another, or remove that key with "
@@ -299,12 +308,17 @@ class ClusterKeys:
             )
 
     async def follow_rotation(self, record: RotationRecord) -> None:
-        """Like MasterKeyKeeper.follow. The root key pair leaves the state directory with the master key, or returns."""
+        """Does what the current step of a rotation asks of this node. See MasterKeyKeeper.follow.
+
+        If the master key has moved to a key server, the root key pair leaves the state directory, too. If the master
+        key has come back, so does the pair.
+        """
         await self.master_key.follow(record)
         if self._saved is not None:
             await self._save(None)
 
     def _check_well_known(self, pair: KeyPair) -> None:
+        """Refuses a well-known root secret unless the operator has allowed it, and warns of a guessable one."""
         if pair.is_well_known and not self._allows_well_known:
             raise ConfigError(
                 f"the root secret key of this store is a well-known default: start it with {ALLOW_WELL_KNOWN}, "
@@ -314,6 +328,7 @@ class ClusterKeys:
             self._runtime.emit(RootSecretWellKnown())
 
     async def _make(self) -> tuple[MasterKeys, KeyPair]:
+        """Creates the master key and the root key pair of a new cluster. Raises UnavailableError if a pair exists."""
         key = await self.master_key.make()
         pair = self.given or draw_key_pair(self._runtime.rng)
         sealed = seal(pair, key, self._runtime.rng)
@@ -322,7 +337,11 @@ class ClusterKeys:
         return MasterKeys(key), pair
 
     async def _save(self, pair: KeyPair | None) -> None:
-        """Stores a root key pair, by default the last one, unless a key server protects the store."""
+        """Writes a root key pair to the state directory. None stands for the pair that was saved last.
+
+        If a key server protects the store, the file is removed instead. If the disk refuses the write, `finish_saving`
+        repeats it later.
+        """
         async with self._saving:
             pair = pair or self._saved
             assert pair is not None

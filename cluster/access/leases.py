@@ -69,7 +69,11 @@ class Leases:
         return self._known.get(name) or self._absent.get(name)
 
     def is_usable(self, kept: LeaseEntry, *, now: float, since: float) -> bool:
-        """Returns whether a request that arrived at `since` may use the entry at `now`."""
+        """Returns whether a request that arrived at `since` may use the entry at `now`.
+
+        It may if the entry was read within the last lease, or after the request arrived, however long that read took.
+        An older entry serves for one lease after each failed read, up to the limit for outages.
+        """
         if kept.began >= min(since, now - self.settings.lease):
             return True
         is_in_outage = now - kept.failed_at <= self.settings.lease

@@ -130,11 +130,14 @@ class MasterKeyKeeper:
         self._runtime.emit(master_key_made(self._directory))
 
     async def load(self, record: RotationRecord, root: bytes) -> MasterKeys:
-        """Finds the keys that decrypt the stored root key pair, and stores them. Raises SealedError."""
+        """Returns the master keys of the cluster, and stores them on this node. Raises SealedError if none is found.
+
+        It tries each key within reach. The right one is recognized by decrypting `root`, the encrypted root key pair.
+        """
         async with aclosing(self._search(record)) as candidates:
             async for key, is_own in candidates:
                 with suppress(SealedError):
-                    keys = await self._complete(record, key)
+                    keys = await self._assemble_keys(record, key)
                     keys.unseal(root)
                     await self._store(record, keys)
                     if not is_own:
@@ -225,7 +228,7 @@ class MasterKeyKeeper:
         key = self._vault.key
         if record.active_key:
             key = await self._find(record, record.active_key) or key
-        keys = await self._complete(record, key)
+        keys = await self._assemble_keys(record, key)
         await self._store(record, keys)
         self._vault.hold(keys)
         await self.renew_shares()
@@ -234,12 +237,17 @@ class MasterKeyKeeper:
             raise self._describe_lack(record, wanted)
 
     def _describe_lack(self, record: RotationRecord, wanted: bytes) -> SealedError:
+        """Returns the error for a node that cannot get the master key with the id `wanted`."""
         if wanted in dict(record.wrapped_keys):
             return KeyServerError(self.server_problem)
         return SealedError("no node that answers has the new master key")
 
-    async def _complete(self, record: RotationRecord, key: bytes) -> MasterKeys:
-        """Returns the keys to hold if `key` is the current one. Raises SealedError if it cannot be."""
+    async def _assemble_keys(self, record: RotationRecord, key: bytes) -> MasterKeys:
+        """Returns the keys that a node must hold at this step of a rotation, if `key` is its current one.
+
+        Before the activation, these include the new key as the pending one. Afterwards they include the old key, until
+        the step "drop". Raises SealedError if the new key is active, and `key` is another.
+        """
         rotation = record.rotation
         if rotation is None or not rotation.new_key:
             return MasterKeys(key)
@@ -252,6 +260,10 @@ class MasterKeyKeeper:
         return MasterKeys(key, previous=unseal_key(sealed, key) if sealed else None)
 
     async def _store(self, record: RotationRecord, keys: MasterKeys) -> None:
+        """Makes the state directory hold these keys, except those that a key server has wrapped, and no retired ones.
+
+        In the place of a wrapped key, the directory gets a note that a key server has it.
+        """
         self._wrapped.update(dict(record.wrapped_keys))
         directory = self._directory
         current = self._unless_wrapped(keys.current)
@@ -309,7 +321,11 @@ class MasterKeyKeeper:
     # -- the key server
 
     async def check_server(self, record: RotationRecord) -> None:
-        """Finds out whether the node could start now, and then erases a restored copy of a wrapped key."""
+        """Tests whether the key server still unwraps the current master key, without which the node could not start.
+
+        If it does, a plain copy of that key, as the restoration of a backup leaves it, is erased from the state
+        directory.
+        """
         key_id = identify_key(self._vault.key)
         wrapped = dict(record.wrapped_keys).get(key_id)
         if wrapped is not None:
@@ -318,6 +334,7 @@ class MasterKeyKeeper:
                 await self._runtime.offload(partial(self._directory.erase_keys, [key_id]))
 
     async def _wrap(self, key: bytes) -> bytes:
+        """Has the key server wrap a key, and checks that it can also unwrap it. Raises ConfigError, KeyServerError."""
         if self._server is None:
             raise ConfigError(_NO_SERVER)
         wrapped = await self._server.wrap(key)
@@ -325,6 +342,10 @@ class MasterKeyKeeper:
         return wrapped
 
     async def _unwrap(self, key_id: bytes, wrapped: bytes) -> bytes:
+        """Has the key server unwrap the master key with the id `key_id`. Raises KeyServerError.
+
+        The outcome is recorded in `server_problem` and in a gauge, and any change of it is emitted as an event.
+        """
         key = b""
         problem = _NO_SERVER
         if self._server is not None:

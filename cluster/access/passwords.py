@@ -78,6 +78,7 @@ class Passwords:
         return await self._find(name, password) is not None
 
     async def _find(self, name: str, password: str) -> User | None:
+        """Returns the user if it has this password, whether or not it is enabled, and otherwise None."""
         if not is_name(name) or len(password) > MAX_PASSWORD_LENGTH:
             return None
         async with self._admit():
@@ -92,6 +93,7 @@ class Passwords:
 
     @asynccontextmanager
     async def _admit(self) -> AsyncIterator[None]:
+        """Counts a request that needs a hash for the length of the block. Raises OverloadedError if too many do."""
         require_memory_for_argon2("a password", "use an access key")
         if self._pending >= MAX_PENDING_HASHES:
             raise OverloadedError("too many passwords are being checked: try again")
@@ -114,6 +116,7 @@ def _hash(password: str, salt: bytes) -> str:
 
 
 def _matches(hashed: str, password: str) -> bool:
+    """Returns whether a password has this Argon2 hash. `hashed` is empty if the user has no password."""
     from argon2.exceptions import VerificationError  # noqa: PLC0415
 
     if not hashed:

@@ -175,6 +175,7 @@ class Registry(Generic[_S]):
         await self._change(drop)
 
     def _decode(self, record: object) -> Mapping[str, RegistryEntry[_S]]:
+        """Returns the entries of a record with their settings decoded, or none if the register is empty."""
         if not isinstance(record, RegistryEntries):
             return {}
         return {
@@ -190,6 +191,8 @@ class Registry(Generic[_S]):
         return entries[name]
 
     async def _change(self, change: Callable[[_Stored], None]) -> None:
+        """Atomically updates the register. `change` modifies the entries in place, and may be called again."""
+
         def make(old: RegistryEntries | None) -> RegistryEntries:
             entries = {} if old is None else {stored.name: stored for stored in old.entries}
             change(entries)

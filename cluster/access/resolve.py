@@ -117,6 +117,7 @@ def resolve_last_known(
             return None
         resolver.consulted.clear()
     holder = resolver.follow(access_key)
+    # These are the prefixes of the registers without which an answer can still be given.
     optional = (SIGN_OUTS, TOKENS) if root is None else (SIGN_OUTS, TOKENS, ROOT)
     uncached = [name for name, kept in resolver.consulted.items() if kept is None]
     if not all(name.startswith(optional) for name in uncached):
@@ -141,43 +142,54 @@ def _fingerprint(data: bytes) -> bytes:
 
 @attrs.define
 class _Resolver:
-    """Follows references through the cache, and notes the entries of all registers that it consults."""
+    """Follows references through the cache, and notes the entries of all registers that it consults.
+
+    A register that is not cached counts as empty. A result is therefore valid only if the caller finds every entry in
+    `consulted` present and fresh.
+    """
 
     _leases: Leases
     _root: KeyPair | None = None
     consulted: dict[bytes, LeaseEntry | None] = attrs.field(factory=dict)
 
     def follow(self, access_key: str | Session) -> Holder | None:
+        """Returns the holder of an access key or a session according to the cache, or None if there is none."""
         if isinstance(access_key, Session):
-            return self._of_session(access_key)
+            return self._holder_of_session(access_key)
         root = self._find(ROOT) or self._root
         if isinstance(root, KeyPair) and root.access_key == access_key:
             return _root_holder(root)
         if not is_key_id(access_key) or self._find(key_name(access_key)) is None:
             return None
-        del self.consulted[ROOT]  # A user's key is never the root key, so that need not be fresh.
-        return self._of_key(access_key)
+        # A user's key is never the root key, so the entry of the root key pair need not be fresh.
+        del self.consulted[ROOT]
+        return self._holder_of_key(access_key)
 
     def has_ended(self, session: Session) -> bool:
         """Returns whether the cache shows that a session was signed out, or that its admin token was removed."""
         if session.token_id:
             name = TOKENS + session.token_id.encode()
-            return self._find(name) is None and self.consulted[name] is not None
+            token = self._find(name)
+            is_cached = self.consulted[name] is not None
+            return is_cached and token is None
         name = SIGN_OUTS + session.session_id.encode()
         return session.kind == "sign-in" and self._find(name) is not None
 
     def _find(self, name: bytes) -> KnownRecord | None:
-        kept = self.consulted[name] = self._leases.find(name)
+        """Returns the cached content of a register, or None if it is empty or not cached. Notes it as consulted."""
+        kept = self._leases.find(name)
+        self.consulted[name] = kept
         return None if kept is None else kept.known
 
-    def _of_session(self, session: Session) -> Holder | None:
+    def _holder_of_session(self, session: Session) -> Holder | None:
+        """Returns a session's holder, or None if the session, its origin or the origin of its maker has ended."""
         if self.has_ended(session):
             return None
-        if session.maker is not None and self._of_origin(session.maker) is None:
+        if session.maker is not None and self._holder_of_origin(session.maker) is None:
             return None
-        return self._of_origin(session.origin)
+        return self._holder_of_origin(session.origin)
 
-    def _of_origin(self, origin: Origin) -> Holder | None:
+    def _holder_of_origin(self, origin: Origin) -> Holder | None:
         """Returns the holder that an origin names, or None if that holder has changed since the session began."""
         holder = None
         match origin:
@@ -185,33 +197,40 @@ class _Resolver:
                 root = self._find(ROOT) or self._root
                 holder = _root_holder(root) if isinstance(root, KeyPair) else None
             case KeyOrigin():
-                holder = self._of_key(origin.key_id)
+                holder = self._holder_of_key(origin.key_id)
             case UserOrigin():
                 user = self._find(user_name(origin.name))
                 if isinstance(user, User) and not user.disabled:
                     by_password = origin.password is not None
-                    holder = self._of_user(user, user_origin(user, by_password=by_password))
+                    holder = self._holder_of_user(user, user_origin(user, by_password=by_password))
             case WebOrigin():
-                holder = self._of_web_identity(origin)
+                holder = self._holder_of_web_identity(origin)
             case RoleOrigin():
-                holder = self._of_role(origin)
+                holder = self._holder_of_role(origin)
+        # The holder's origin is built from the present records, so it differs after a new generation or password.
         return holder if holder is not None and holder.origin == origin else None
 
-    def _of_key(self, key_id: str) -> Holder | None:
+    def _holder_of_key(self, key_id: str) -> Holder | None:
+        """Returns the holder of an access key, or None if the key or its user is missing, disabled or replaced."""
         key = self._find(key_name(key_id))
         if not isinstance(key, KnownKey) or key.disabled:
             return None
         user = self._find(user_name(key.user))
         if not isinstance(user, User) or user.disabled or user.user_id != key.user_id:
             return None
-        holder = self._of_user(user, KeyOrigin(key_id, key.generation, user.generation))
+        holder = self._holder_of_user(user, KeyOrigin(key_id, key.generation, user.generation))
         if holder is None:
             return None
         return attrs.evolve(
             holder, secret=key.secret, key_policy=key.policy, expires_ms=key.expires_ms
         )
 
-    def _of_user(self, user: User, origin: Origin) -> Holder | None:
+    def _holder_of_user(self, user: User, origin: Origin) -> Holder | None:
+        """Returns a user as a holder, with its own policies and those of its groups.
+
+        Returns None for a person of the LDAP directory who no longer has access. A disabled group contributes only
+        denials, and a missing one sets `lacks_policy`.
+        """
         ldap_policies: set[str] = set()
         if user.ldap is not None:
             grants = self._find(LDAP_GRANTS)
@@ -239,9 +258,10 @@ class _Resolver:
         enabled = (group for group in groups if not group.disabled)
         return self._with_policies_of(holder, [user, *enabled], ldap_policies)
 
-    def _of_role(self, origin: RoleOrigin) -> Holder | None:
+    def _holder_of_role(self, origin: RoleOrigin) -> Holder | None:
+        """Returns the holder of a role's session, or None if the role or the caller who assumed it has changed."""
         role = self._find(role_name(origin.name))
-        source = self._of_origin(origin.source)
+        source = self._holder_of_origin(origin.source)
         if source is None or not isinstance(role, Role):
             return None
         if (role.role_id, role.generation) != (origin.role_id, origin.generation):
@@ -258,7 +278,8 @@ class _Resolver:
         )
         return self._with_policies_of(holder, [role])
 
-    def _of_web_identity(self, origin: WebOrigin) -> Holder | None:
+    def _holder_of_web_identity(self, origin: WebOrigin) -> Holder | None:
+        """Returns the holder of an OpenID Connect session, or None if its provider was changed or removed."""
         known = self._find(PROVIDERS)
         if not isinstance(known, Providers):
             return None
@@ -279,12 +300,14 @@ class _Resolver:
     def _with_policies_of(
         self, holder: Holder, records: Sequence[User | UserGroup | Role], more: Iterable[str] = ()
     ) -> Holder:
+        """Returns the holder with the attached and inline policies of these records, and those named in `more`."""
         names = [name for record in records for name in record.policies]
         holder = self._with_policies(holder, [*names, *more])
         inline = [document for record in records for _, document in record.inline_policies]
         return attrs.evolve(holder, documents=(*holder.documents, *inline))
 
     def _with_policies(self, holder: Holder, policies: Iterable[str]) -> Holder:
+        """Returns the holder with the policies of these names, or with `lacks_policy` set if one does not exist."""
         names = sorted(set(policies))
         stored = [self._find(policy_name(name)) for name in names if name not in BUILT_IN_POLICIES]
         documents = tuple(policy.document for policy in stored if isinstance(policy, Policy))

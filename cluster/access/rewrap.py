@@ -41,6 +41,7 @@ async def rewrap_records(directory: Directory) -> None:
 
 
 async def _rewrap(editor: RecordEditor, name: bytes) -> None:
+    """Writes a record again if it holds a secret that the previous master key has encrypted."""
     kind: type[Record] = record_type(name)
     stored = await find_record(editor.registers, name, kind)
     if stored is not None and rewrap_record(stored, editor.vault, editor.runtime.rng) != stored:

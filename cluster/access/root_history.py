@@ -80,11 +80,13 @@ class RootHistory:
                 await offload(partial(write_mirrored, self._state.path / LAST_ROOT_FILE, code))
 
     async def _read_former(self) -> list[bytes]:
+        """Returns the hashes of all known former pairs, with _GAP among them if some are unknown."""
         local = await self._runtime.offload(self._read_local)
         shared = await self._former.read()
         return [*local, *shared]
 
     def _read_local(self) -> list[bytes]:
+        """Returns the hashes of former pairs in the state directory. An unreadable file counts as a gap. It blocks."""
         try:
             lines = read_mirrored(self._state.path / PAST_ROOTS_FILE).decode().split()
             return [bytes.fromhex(line) for line in lines]
@@ -102,19 +104,24 @@ class RootHistory:
         return Document(self._registers, b"former-roots", _HASHES, ())
 
     async def _hash(self, pair: KeyPair) -> bytes:
-        """Uses scrypt (RFC 7914) and no key, because the hash must outlast rotations of the master key."""
+        """Returns the hash by which the history knows a pair.
+
+        It uses scrypt (RFC 7914) and no key, because the hash must outlast rotations of the master key.
+        """
         salt = self._registers.layout().origin
         return await self._runtime.offload(
             partial(hashlib.scrypt, _encode(pair), salt=salt, n=1 << 14, r=8, p=5, dklen=16)
         )
 
     def _read_last(self) -> bytes:
+        """Returns what `note_given` has last recorded, or b"" if that is unknown. It blocks."""
         with suppress(OSError):
             return read_mirrored(self._state.path / LAST_ROOT_FILE)
         return b""
 
 
 def _authenticate(pair: KeyPair, master_key: bytes) -> bytes:
+    """Returns a MAC that identifies a pair without revealing it."""
     return hmac.digest(master_key, _encode(pair), "sha256").hex().encode()
 
 

@@ -109,7 +109,7 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
         return self.rotation.new_key not in dict(self.wrapped_keys)
 
     def has_retired(self, keys: Collection[bytes]) -> bool:
-        """Returns whether there are master keys, and rotations have replaced all of them."""
+        """Returns whether `keys` is not empty, and rotations have replaced all of these master keys."""
         return bool(keys) and all(identify_key(key) in self.retired_keys for key in keys)
 
     def list_exposed(self, revocations: int) -> list[str]:
@@ -135,6 +135,7 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
                 return self._ended(fresh)
 
     def _ended(self, rotation: Rotation) -> "RotationRecord":
+        """Returns the record after the last step. It notes which revocations the new secrets have made up for."""
         record = replace(self, rotation=None)
         if rotation.new_key:
             record = replace(record, key_revocations=rotation.revocations)
@@ -143,9 +144,10 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
         return record
 
     def _activated(self, rotation: Rotation, now_ms: int) -> "RotationRecord":
+        """Returns the record in which the new secrets of `rotation` are in force, and the old master key is retired."""
         record = self
         if rotation.new_key:
-            record = replace(self._without(rotation.old_key), key_rotated_ms=now_ms)
+            record = replace(self._with_retired_key(rotation.old_key), key_rotated_ms=now_ms)
         if rotation.new_authority:
             record = replace(record, authority=rotation.new_authority, authority_rotated_ms=now_ms)
         return replace(record, rotation=rotation)
@@ -155,10 +157,11 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
         assert self.rotation is not None
         assert self.rotation.step == "prepare"
         new_key = self.rotation.new_key
-        record = self._without(new_key) if new_key else self
+        record = self._with_retired_key(new_key) if new_key else self
         return replace(record, rotation=None)
 
-    def _without(self, key_id: bytes) -> "RotationRecord":
+    def _with_retired_key(self, key_id: bytes) -> "RotationRecord":
+        """Returns the record with a master key listed as retired, and without its wrapped form."""
         return replace(
             self,
             retired_keys=(*self.retired_keys, key_id),

@@ -151,6 +151,7 @@ def open_session(token: str, master_key: bytes) -> Session | None:
         session = _decoder.decode(_cipher(master_key, salt).decrypt(_NONCE, sealed, version))
     except (binascii.Error, InvalidTag, msgspec.MsgspecError):
         return None
+    # Base64 decoding is lenient, so several strings could otherwise stand for one token.
     return session if _text(data) == token else None
 
 
@@ -160,8 +161,10 @@ def session_secret(token: str, master_key: bytes) -> str:
 
 
 def _cipher(master_key: bytes, salt: bytes) -> AESGCM:
+    """Returns the cipher of one token, whose key is derived from the master key and the token's salt."""
     return AESGCM(hmac.digest(master_key, b"session token " + salt, "sha256"))
 
 
 def _text(data: bytes) -> str:
+    """Returns URL-safe Base64 without padding."""
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()

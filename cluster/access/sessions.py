@@ -43,6 +43,7 @@ class Sessions:
         now_ms = self._clock_verdict().earliest_ms(wall_ms)
         if now_ms is None:
             return
+        # The ids of sessions sort by their expiry, so all sign-outs below this name are no longer needed.
         expired = first_session_id(max(0, now_ms - _KEPT_MS))
         with suppress(UnavailableError, NotFoundError):
             names = await list_names(
