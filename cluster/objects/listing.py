@@ -82,24 +82,25 @@ async def list_versions(
     page = _VersionPage(context, bucket, prefix, delimiter, position, limit)
     entries = page.entries
     scanner = Scanner(context.registers, deadline)
-    rows = min(_ROWS_PER_ENTRY if delimiter else _PAGE_ROWS, limit + 1)
+    row_limit = min(_ROWS_PER_ENTRY if delimiter else _PAGE_ROWS, limit + 1)
     while cursor is not None and cursor < stop:
         if is_page_due(len(entries), deadline):
             return page.finish(scanner.skipped, has_more=True)
         span = Span(start=cursor, stop=stop, bucket_epoch=bucket.epoch, skips_corrupt=skips_corrupt)
-        listed = len(entries)
-        scanned, cursor = await scanner.scan(span, rows, only_live=False)
+        listed_before = len(entries)
+        scanned, cursor = await scanner.scan(span, row_limit, only_live=False)
         for record in scanned:
             await page.add_key(object_key(record.row), record.state)
             if len(entries) > limit:
                 return page.finish(scanner.skipped, has_more=True)
         if page.after_prefix is None:
-            break
+            break  # no key can follow the last common prefix
         if page.after_prefix and cursor is not None:
             cursor = max(cursor, object_row(bucket.bucket_id, page.after_prefix))
-        # The rest of a large common prefix would be read in vain. Keys that have only uploads yield no entries.
-        wanted = min(_ROWS_PER_ENTRY * (len(entries) - listed), limit + 1 - len(entries))
-        rows = min(wanted or 4 * rows, _PAGE_ROWS)
+        # The next scan is only as long as this one was fruitful, because the rest of a large common prefix would be
+        # read in vain. If it has yielded nothing, as with keys that have only uploads, the next one is longer.
+        wanted = min(_ROWS_PER_ENTRY * (len(entries) - listed_before), limit + 1 - len(entries))
+        row_limit = min(wanted or 4 * row_limit, _PAGE_ROWS)
     return page.finish(scanner.skipped, has_more=False)
 
 
@@ -123,6 +124,7 @@ class _VersionPage:
             return
         if self.after_prefix is None or key < self.after_prefix:
             return
+        # The position of the first delimiter after the prefix, or -1.
         cut = key.find(self._delimiter, len(self._prefix)) if self._delimiter else -1
         if cut >= 0:
             common_prefix = key[: cut + len(self._delimiter)]
@@ -146,7 +148,7 @@ class _VersionPage:
 async def list_key_versions(
     context: StoreContext, bucket: Bucket, key: bytes, behind: bytes | None, count: int
 ) -> Sequence[Version]:
-    """See ObjectStore.versions_of."""
+    """Returns up to `count` versions of one key, newest first, that are older than the order key `behind`."""
     ref = context.key_ref(bucket, key)
     state = (await context.registers.read(ref)).state
     _, versions = await read_versions(context.registers, ref, state, behind, count)
@@ -163,6 +165,7 @@ async def _entries(
 ) -> Iterator[VersionEntry]:
     """Returns at least `count` versions of a key that follow the position `behind`, or all if there are fewer."""
     if behind and is_unresolved(behind):
+        # The client has named a version by its foreign id. If the key lacks it, the listing starts at the newest.
         resolved = await resolve_version(context.registers, context.key_ref(bucket, key), behind)
         behind = resolved[:ORDER_BYTES] if resolved and resolved != behind else None
     current = state.versions[0].version_ballot

@@ -85,7 +85,11 @@ async def put_part(
     number: int,
     request: PutRequest,
 ) -> Part:
-    """Stores a part. The upload must be open both before the part's data id is generated and after its commit."""
+    """Stores a part of an open upload. Raises NotFoundError("upload"), and the errors of Objects.put.
+
+    The upload is checked before the part's data id is generated, and again after its commit. If it has ended in
+    between, the drives are told that the part is probably garbage.
+    """
 
     async def require_open(current: Bucket) -> Bucket:
         await get_upload(context, current, key, upload)
@@ -138,14 +142,14 @@ async def complete_upload(
     if opened is None:
         return await _find_completed(context, ref, state, upload)
     stored = await _stored_parts(context, bucket, key, upload)
-    present = {(part.number, part.etag): part for part in stored}
     try:
-        parts = tuple(present[choice.number, choice.etag] for choice in choices)
-    except KeyError as error:
+        parts = _choose_parts(stored, choices)
+    except NotFoundError:
+        # A concurrent completion may have ended the upload, after which its parts disappear.
         again = (await context.registers.read(ref)).state
         if find_upload(again, upload) is None:
             return await _find_completed(context, ref, again, upload)
-        raise NotFoundError("part", str(error.args[0][0])) from None
+        raise
     work = partial(summarize, opened, parts)
     summary = work() if len(parts) <= _BATCH_PARTS else await context.runtime.offload(work)
     version, bodies = _make_version(context, upload, parts, summary)
@@ -164,12 +168,14 @@ async def complete_upload(
         fill_gap=summary.fill_gap,
     )
     try:
+        # The parts count already, so the quotas are checked only for what the version adds to its upload.
         done = await context.quotas.commit(
             bucket, key, mutation, write, known=KeyState(uploads=(opened,))
         )
     except NotFoundError as error:
         if error.kind != "upload":
             raise
+        # Another request has completed or aborted the upload since it was read.
         state = (await context.registers.read(ref)).state
         return await _find_completed(context, ref, state, upload)
     start_move(context, ref, done)
@@ -179,9 +185,25 @@ async def complete_upload(
     return committed_version(done, mutation)
 
 
+def _choose_parts(stored: Sequence[Part], choices: Sequence[PartChoice]) -> tuple[Part, ...]:
+    """Returns the parts that the client has listed, by number and ETag. Raises NotFoundError("part")."""
+    present = {(part.number, part.etag): part for part in stored}
+    parts = []
+    for choice in choices:
+        part = present.get((choice.number, choice.etag))
+        if part is None:
+            raise NotFoundError("part", str(choice.number))
+        parts.append(part)
+    return tuple(parts)
+
+
 def _make_version(
     context: StoreContext, upload_id: UploadId, parts: tuple[Part, ...], summary: BodySummary
 ) -> tuple[Version, dict[BodyId, bytes]]:
+    """Returns the version that consists of these parts, and the bytes to store beside its record.
+
+    The version holds a few parts itself. A longer list is stored beside the record, like inline data.
+    """
     body, bodies = make_part_list(parts) if len(parts) > PARTS_IN_RECORD else (None, {})
     version = Version(
         version_id=None,
@@ -240,6 +262,7 @@ async def list_uploads(
 async def _scan_parts(
     context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId, first: int, limit: int
 ) -> tuple[list[ScannedRow], RowKey | None]:
+    """Returns up to `limit` registers of an upload's parts from the number `first` on, and where to continue."""
     ref = context.key_ref(bucket, key)
     span = Span(
         start=part_row(bucket.bucket_id, upload, first),
@@ -263,6 +286,7 @@ async def _stored_parts(
 
 
 def _live(record: ScannedRow) -> Version:
+    """Returns the version in the register of a part, which a scan for live rows has returned."""
     state = record.state
     assert state is not None
     assert state.live is not None
@@ -273,9 +297,10 @@ async def _find_completed(
     context: StoreContext, ref: RegisterRef, state: KeyState, upload_id: UploadId
 ) -> Version:
     """Returns the result of an earlier completion, given the key's `state`. Raises NotFoundError("upload")."""
-    done = next((done for done in state.done if done.upload_id == upload_id), None)
-    if done is None:
+    matching = [completion for completion in state.done if completion.upload_id == upload_id]
+    if not matching:
         raise NotFoundError("upload")
+    done = matching[0]
     _, holder = await find_register(context.registers, ref, state, done.version_id)
     for version in holder.versions:
         if version.upload_id == upload_id:

@@ -52,13 +52,17 @@ class StopNotices:
     def add(
         self, sender: NodeId, nodes: Collection[NodeId], now: float, *, in_maintenance: bool
     ) -> None:
-        """Adds a notice, or renews it for NOTICE_SECONDS."""
+        """Records that `sender` has announced the stop of `nodes`, or renews that notice for NOTICE_SECONDS.
+
+        A notice that has expired, or that names further nodes, counts as a new one, with its own earlier uploads.
+        """
         notice = self._notices.get(sender)
         if notice is None or notice.expires_at <= now or not set(nodes) <= set(notice.nodes):
             for observer in self.observers:
                 observer()
             self._number += 1
-            notice = self._notices[sender] = _Notice(nodes, self._number, self._settled_at)
+            notice = _Notice(nodes, self._number, self._settled_at)
+            self._notices[sender] = notice
         notice.in_maintenance = in_maintenance
         notice.expires_at = now + NOTICE_SECONDS
 

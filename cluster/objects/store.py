@@ -139,7 +139,10 @@ class ObjectStore:
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> _T:
-        """Runs an operation on a key, which is first imported if that is pending."""
+        """Runs an operation on a key, like `_run_in_bucket`.
+
+        While a volume of MinIO is being imported in place, the key is first imported from there.
+        """
         if (pending := self.context.imports.keys) is not None:
             await pending.import_key(bucket, key)
         return await self._run_in_bucket(operation, bucket, key, *args, **kwargs)
@@ -151,7 +154,7 @@ class ObjectStore:
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> _T:
-        """Runs an operation in a bucket, and retries it if a fence refuses it."""
+        """Calls `operation(context, bucket, ...)`, and again with the current bucket if the drives find it outdated."""
         await self.context.waits.note_request()
         with self.context.waits:
             return await self._buckets.retry_after_fence(
@@ -176,7 +179,7 @@ class ObjectStore:
         return bucket
 
     async def first_quota(self, owner: str, creator: str) -> Quota | None:
-        """See Objects."""
+        """Returns the quota for a new bucket, which is unlimited if it must be counted, and else None. See Objects."""
         ledger = await self.context.quotas.read(owner)
         return Quota() if ledger.counts_for(creator) else None
 
@@ -230,8 +233,9 @@ class ObjectStore:
     async def set_quota(self, name: str, quota: Quota) -> None:
         """Sets the quota of a bucket. Raises NotFoundError("bucket"), UnavailableError."""
         bucket = await self.get_bucket(name)
-        without = await self.first_quota(bucket.owner, bucket.creator)
-        await self._set_quotas([bucket], quota or without)
+        # Without a limit of its own, the bucket may still count towards the quota of its account or its creator.
+        fallback = await self.first_quota(bucket.owner, bucket.creator)
+        await self._set_quotas([bucket], quota or fallback)
 
     async def set_account_quota(self, owner: str, quota: Quota) -> None:
         """Sets the combined quota of an account's buckets. Raises UnavailableError."""
@@ -242,26 +246,36 @@ class ObjectStore:
         await self._change_ledger(owner, lambda ledger: ledger.with_user_quota(user, quota))
 
     async def _change_ledger(self, owner: str, change: Callable[[Ledger], Ledger]) -> None:
-        """Changes the quotas in a ledger, then starts or stops enforcing them in the affected buckets."""
+        """Changes the quotas in a ledger, then starts or stops enforcing them in the affected buckets.
+
+        These are the account's buckets without a limit of their own. In their records, the unlimited `Quota()` means
+        that they count towards the quota of their account or creator, and None means that they are not counted at all.
+        """
         ledger = await self.context.quotas.change(owner, change)
-        free = [
+        unlimited = [
             bucket
             for bucket in await self.list_buckets()
             if bucket.owner == owner and not bucket.quota
         ]
-        counted = [
-            bucket for bucket in free if bucket.quota is None and ledger.counts_for(bucket.creator)
-        ]
-        await self._set_quotas(counted, Quota())
-        uncounted = [
+        to_count = [
             bucket
-            for bucket in free
+            for bucket in unlimited
+            if bucket.quota is None and ledger.counts_for(bucket.creator)
+        ]
+        await self._set_quotas(to_count, Quota())
+        to_stop_counting = [
+            bucket
+            for bucket in unlimited
             if bucket.quota is not None and not ledger.counts_for(bucket.creator)
         ]
-        await self._set_quotas(uncounted, None)
+        await self._set_quotas(to_stop_counting, None)
 
     async def _set_quotas(self, buckets: Sequence[Bucket], quota: Quota | None) -> None:
-        """Sets the quota of some buckets of one account, and updates its ledger."""
+        """Sets the quota of some buckets of one account, or stops counting them if it is None.
+
+        A bucket enters the ledger before it is counted, and leaves it only afterwards. The parts that its open uploads
+        hold already are counted in the background.
+        """
         if not buckets:
             return
         quotas = self.context.quotas
@@ -290,7 +304,7 @@ class ObjectStore:
         await count_earlier_parts(self, self.context.quotas, bucket, key_ref)
 
     async def review_quota(self, bucket: Bucket) -> None:
-        """See Objects."""
+        """Repairs what an interrupted change of quotas has left undone for a bucket. See Objects."""
         # The ledger grows with the buckets, so it is read anew only for one that seems to need a change.
         if not (await self.context.quotas.find_ledger(bucket.owner)).agrees_with(bucket):
             wanted = bucket.quota or await self.first_quota(bucket.owner, bucket.creator)

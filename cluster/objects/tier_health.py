@@ -74,13 +74,13 @@ class TierHealth(msgspec.Struct, frozen=True, array_like=True):
         return len(self.lost) + max(self.unlisted, self.scrub.unlisted)
 
     def with_losses(self, losses: Iterable[LostCopy]) -> "TierHealth":
-        """Returns it with as many further losses as fit into the list."""
+        """Returns the health with as many further losses as fit into the list."""
         known = {loss.copy_id for loss in self.lost}
         new = [loss for loss in losses if loss.copy_id not in known]
         return replace(self, lost=(*self.lost, *new)[:MOST_LOST_COPIES])
 
     def without_losses(self, copy_ids: Collection[DataId]) -> "TierHealth":
-        """Returns it without the losses of these copies."""
+        """Returns the health without the losses of these copies."""
         return replace(self, lost=tuple(loss for loss in self.lost if loss.copy_id not in copy_ids))
 
 
@@ -88,7 +88,7 @@ _decoder = msgspec.msgpack.Decoder(dict[str, TierHealth])
 
 
 def health_of_tiers(registers: RegisterClient) -> Document[dict[str, TierHealth]]:
-    """Returns the document that holds the health of a tier."""
+    """Returns the document that holds the health of each tier, by its name."""
     return Document(registers, b"tier-health", _decoder, {})
 
 

@@ -31,7 +31,8 @@ class WriteCounts:
 
     def add(self, row: RowKey) -> None:
         """Counts a write to a drive of this node. Must be called before any read shows the write."""
-        self._counts[_SLOTS if row.startswith(SYSTEM_BUCKET) else crc32(row) % _SLOTS] += 1
+        slot = _SLOTS if row.startswith(SYSTEM_BUCKET) else crc32(row) % _SLOTS
+        self._counts[slot] += 1
 
     def read(self, layout: Layout, row: RowKey) -> WriteCounters | None:
         """Returns the counters that cover a register, or None if other nodes have drives of it or the system registers.
@@ -42,11 +43,15 @@ class WriteCounts:
         """
         if layout is not self._layout:
             self._layout = layout
-            self._local = set(KeySpace) - {
-                KeySpace.of(partition)
-                for partition in (SYSTEM, *(example.id for example in layout.representatives))
-                if any(ref.node != self._node for ref in voters_of(layout, partition).refs)
-            }
+            self._local = self._find_local_key_spaces(layout)
         if KeySpace.SYSTEM not in self._local or key_space_of(row) not in self._local:
             return None
         return self._counts[_SLOTS], self._counts[crc32(row) % _SLOTS]
+
+    def _find_local_key_spaces(self, layout: Layout) -> set[KeySpace]:
+        """Returns the key spaces in which no drive of another node votes."""
+        local = set(KeySpace)
+        for partition in (SYSTEM, *(example.id for example in layout.representatives)):
+            if any(ref.node != self._node for ref in voters_of(layout, partition).refs):
+                local.discard(KeySpace.of(partition))
+        return local

@@ -72,7 +72,11 @@ class WriteMonitor:
         return {drive: int(1000 * age) for drive, age in ages if age < REMEMBERED_SECONDS}
 
     def _review(self, now: float) -> bool:
-        """Counts one tick however late it comes, so that a stall of this process is not blamed on a drive."""
+        """Charges the laggards of all writes with one tick, and lets the writes drop slow drives.
+
+        A tick counts the same however late it comes, so that a stall of this process is not blamed on a drive. Returns
+        whether any write is left to watch.
+        """
         self._writes = {write: None for write in self._writes if write.is_busy}
         self.laggards = {drive for write in self._writes for drive in write.find_laggards(now)}
         for drive in sorted(self.laggards):
@@ -86,4 +90,5 @@ class WriteMonitor:
 
 def merge_left_out(ages: Iterable[tuple[bytes, int]]) -> dict[bytes, int]:
     """Returns the lowest age of each drive, given the items of `list_left_out` from several processes."""
+    # The last item of a drive wins, and in this order that is its lowest age.
     return dict(sorted(ages, reverse=True))
