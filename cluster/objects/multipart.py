@@ -152,11 +152,8 @@ async def complete_upload(
         raise
     work = partial(summarize, opened, parts)
     summary = work() if len(parts) <= _BATCH_PARTS else await context.runtime.offload(work)
-    version, bodies = _make_version(context, upload, parts, summary)
-    insertion = insertion_of(summary.imported)
-    named = insertion is not None or bucket.names_versions
-    limit = (BelowVersionLimit(),) if named else ()
-    mutation = CompleteUpload(upload_id=upload, version=version, named=named, insertion=insertion)
+    mutation, bodies = _make_completion(context, bucket, upload, parts, summary)
+    limit = (BelowVersionLimit(),) if mutation.named else ()
     write = partial(
         commit_version,
         context.registers,
@@ -197,10 +194,14 @@ def _choose_parts(stored: Sequence[Part], choices: Sequence[PartChoice]) -> tupl
     return tuple(parts)
 
 
-def _make_version(
-    context: StoreContext, upload_id: UploadId, parts: tuple[Part, ...], summary: BodySummary
-) -> tuple[Version, dict[BodyId, bytes]]:
-    """Returns the version that consists of these parts, and the bytes to store beside its record.
+def _make_completion(
+    context: StoreContext,
+    bucket: Bucket,
+    upload_id: UploadId,
+    parts: tuple[Part, ...],
+    summary: BodySummary,
+) -> tuple[CompleteUpload, dict[BodyId, bytes]]:
+    """Returns the mutation that replaces an upload by a version of these parts, and the bytes to store with it.
 
     The version holds a few parts itself. A longer list is stored beside the record, like inline data.
     """
@@ -218,7 +219,13 @@ def _make_version(
         parts=() if body is not None else parts,
         upload_id=upload_id,
     )
-    return imported_as(version, summary.imported), bodies
+    version = imported_as(version, summary.imported)
+    insertion = insertion_of(summary.imported)
+    named = insertion is not None or bucket.names_versions
+    mutation = CompleteUpload(
+        upload_id=upload_id, version=version, named=named, insertion=insertion
+    )
+    return mutation, bodies
 
 
 async def abort_upload(context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId) -> None:
