@@ -13,7 +13,7 @@ A body that is damaged beyond repair does not keep a position incomplete. Its sh
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TypeAlias
+from typing import NamedTuple
 
 from cluster.base.errors import ClusterError, QuorumError, StaleBucketError, UnavailableError
 from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, data_id_hlc
@@ -52,9 +52,15 @@ from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.layout_drives import LayoutDrives
 
 _SALVAGED_KEPT = 100_000  # further lost bodies are examined again in each step
-_Cursors: TypeAlias = dict[
-    tuple[DriveId, DriveId], tuple[set[tuple[PositionRef, int]], DataId | None]
-]
+
+
+class _Comparison(NamedTuple):
+    """How far a new drive has gone through the shards of a previous drive."""
+
+    # The positions that it covers, each with the epoch in which the new drive got it.
+    positions: set[tuple[PositionRef, int]]
+    # The new drive has or does not need all shards up to this one. It is None at the end.
+    after: DataId | None
 
 
 def incomplete_positions(layout: Layout, drive: DriveId) -> dict[PositionRef, Position]:
@@ -68,8 +74,9 @@ def incomplete_positions(layout: Layout, drive: DriveId) -> dict[PositionRef, Po
 
 
 def _complete(layout: Layout, target: PositionRef, *, seen: Position) -> Position:
-    now = position_at(layout, target)
-    if (now.drive, now.since) != (seen.drive, seen.since):
+    """Returns a position as complete. Raises WrongStepError if it has changed drives since it was `seen`."""
+    position = position_at(layout, target)
+    if (position.drive, position.since) != (seen.drive, seen.since):
         raise WrongStepError(f"{target} has been assigned to another drive")
     return completed(layout, target)
 
@@ -80,6 +87,7 @@ def _has_lost_ranges(drive: HostedDrive) -> bool:
 
 
 def _make_header(shard: MissingShard, part: Part, target: PositionRef) -> ShardHeader:
+    """Returns the header of the shard that a queued body, described by `part`, has at the position `target`."""
     return ShardHeader(
         data_id=part.data_id,
         owner=shard.owner,
@@ -103,6 +111,7 @@ class Completion:
         settings: HealingSettings,
         may_be_lost: Callable[[DataId], bool],
     ) -> None:
+        """`own` returns this node's drives, and `may_be_lost` whether the repair of a body may have failed."""
         self._agreement = agreement
         self._context = context
         self._registers = context.registers
@@ -112,13 +121,15 @@ class Completion:
         self._layout_drives = layout_drives
         self._own = own
         self._settings = settings
-        # By (new drive, previous drive): the positions whose shards are being compared, each with the epoch in
-        # which the drive got it, and the last shard that the new drive has or does not need, or None at the end.
-        self._compared: _Cursors = {}
+        # The key is the new drive and the previous one.
+        self._comparisons: dict[tuple[DriveId, DriveId], _Comparison] = {}
 
-    async def step(self, unnamed: Collection[DataId]) -> None:
-        """Advances each new position. No record refers to the bodies in `unnamed`, so their shards are not required."""
-        unreferenced = frozenset(unnamed)
+    async def step(self, unreferenced: Collection[DataId]) -> None:
+        """Marks the positions as complete whose drives have all their shards now.
+
+        No record refers to the bodies in `unreferenced`, so their shards are not required.
+        """
+        unreferenced = frozenset(unreferenced)
         layout = self._agreement.current
         steps: dict[PositionRef, PositionStep] = {}
         is_idle = True
@@ -134,7 +145,7 @@ class Completion:
                 for target in complete:
                     steps[target] = partial(_complete, seen=positions[target])
         if is_idle:
-            self._compared.clear()
+            self._comparisons.clear()
             self._salvaged.clear()
         # After a split, the keys that were searched under a partition's id may have been only a part of it.
         if steps and self._agreement.current.mask == layout.mask:
@@ -149,42 +160,46 @@ class Completion:
         layout: Layout,
         drive: HostedDrive,
         positions: Mapping[PositionRef, Position],
-        unnamed: Collection[DataId],
+        unreferenced: Collection[DataId],
     ) -> list[PositionRef]:
-        """Returns the positions whose shards the drive has.
+        """Returns those of the drive's incomplete `positions` for which it has all shards. Raises ClusterError.
 
-        The order of the questions matters. A missed row leads to a check or a repair, and a check to a repair.
+        A drive does not know of every shard that it lacks. A row that it has missed leads to a reference check or to an
+        entry in its repair queue, and a check leads to such an entry. So the questions are asked in that order, and the
+        repair queue is read last.
         """
         if _has_lost_ranges(drive):
             return []
-        left = {target.partition: target for target in positions}
+        candidates = {target.partition: target for target in positions}
         if any(position.was_handed_over for position in positions.values()):
             # This is asked twice, because a drive that is still copying shards need not search all hints.
-            await self._drop_lacking(copier, drive, left, unnamed)
+            await self._drop_lacking(copier, drive, candidates, unreferenced)
             peers = [peer for peer in copier.peers_of(drive.drive_id) if peer.state in ANSWERING]
-            if not left or await find_missed_rows(copier, drive, peers):
+            if not candidates or await find_missed_rows(copier, drive, peers):
                 return []
-            left = await self._compare_with_previous(copier, layout, drive, left)
+            candidates = await self._compare_with_previous(copier, layout, drive, candidates)
+        # An undecided reference check may yet add a shard to the repair queue.
         if drive.reference_checks is None or await drive.reference_checks.has_undecided():
             return []
-        await self._drop_lacking(copier, drive, left, unnamed)
-        return [] if _has_lost_ranges(drive) else list(left.values())
+        await self._drop_lacking(copier, drive, candidates, unreferenced)
+        return [] if _has_lost_ranges(drive) else list(candidates.values())
 
     async def _compare_with_previous(
         self,
         copier: Copier,
         layout: Layout,
         drive: HostedDrive,
-        left: Mapping[PartitionId, PositionRef],
+        candidates: Mapping[PartitionId, PositionRef],
     ) -> dict[PartitionId, PositionRef]:
-        """Returns those of `left` whose previous drive has no needed shard that the new one lacks, or is down.
+        """Returns the candidates whose previous drive is down, or has no needed shard that the new drive lacks.
 
-        The drives that respond have just shown that they hold the current epoch. If they include a read quorum, no
-        write that counts on a shard of the previous drive can be chosen any more. Raises ClusterError.
+        The comparison resumes where the last call has left it. It needs a read quorum of each partition to be up. These
+        drives have just shown that they hold the current epoch, so no write that counts on a shard of the previous
+        drive can be chosen any more. Raises ClusterError.
         """
-        complete = dict(left)
+        complete = dict(candidates)
         by_previous = dict[DriveRef, dict[PartitionId, PositionRef]]()
-        for partition, target in left.items():
+        for partition, target in candidates.items():
             position = position_at(layout, target)
             members = copier.registers.members_of(partition)
             if position.was_handed_over and position.previous is not None:
@@ -195,9 +210,10 @@ class Completion:
             source = self._layout_drives.drive(previous)
             key = drive.drive_id, previous.drive
             wanted = {(target, position_at(layout, target).since) for target in targets.values()}
-            covered, after = self._compared.get(key, (set(), None))
-            if not wanted <= covered:
-                after = NO_DATA_ID
+            after: DataId | None = NO_DATA_ID
+            earlier = self._comparisons.get(key)
+            if earlier is not None and wanted <= earlier.positions:
+                after = earlier.after
             while after is not None and source.state in ANSWERING:
                 request = ListShards(
                     after=after,
@@ -209,12 +225,13 @@ class Completion:
                 if not isinstance(page, MissingShardPage):
                     raise UnavailableError("the previous drive does not answer")
                 has_shard = partial(self._has_or_queues, copier, layout, drive, targets)
-                if await for_each(page.repairs, self._settings.at_once, has_shard):
+                missing = await for_each(page.repairs, self._settings.at_once, has_shard)
+                if missing:
                     for partition in targets:
                         del complete[partition]
                     break
                 after = page.next
-                self._compared[key] = wanted, after
+                self._comparisons[key] = _Comparison(wanted, after)
         return complete
 
     async def _has_or_queues(
@@ -225,7 +242,11 @@ class Completion:
         targets: Mapping[PartitionId, PositionRef],
         shard: MissingShard,
     ) -> bool:
-        """Returns True if the drive has a shard or does not need it. Otherwise it queues the shard for repair."""
+        """Returns True if the new `drive` has a shard that the previous drive has listed, or does not need it.
+
+        Otherwise the drive gets the shard's record, and queues the shard for repair. `targets` has the position that
+        the drive has taken over in each partition.
+        """
         target = targets.get(partition_of(layout.mask, shard.owner))
         try:
             if target is None or await drive.stat_shard(shard.data_id, target.position) is not None:
@@ -244,7 +265,12 @@ class Completion:
     async def _leave_behind(
         self, copier: Copier, layout: Layout, target: PositionRef, shard: MissingShard
     ) -> bool:
-        """Returns whether the record of a shard is lost, and the previous drive will set its file aside as damaged."""
+        """Returns whether a shard whose record cannot be read may stay behind on the previous drive.
+
+        It may if every copy of the record is corrupt, and the previous drive knows the shard as damaged, so that it
+        will set the file aside instead of deleting it. If the drive does not know that yet, it is told for the next
+        call.
+        """
         previous = position_at(layout, target).previous
         if previous is None or not await copier.is_record_lost(shard.owner):
             return False
@@ -269,12 +295,15 @@ class Completion:
         self,
         copier: Copier,
         drive: Drive,
-        left: dict[PartitionId, PositionRef],
-        unnamed: Collection[DataId],
+        candidates: dict[PartitionId, PositionRef],
+        unreferenced: Collection[DataId],
     ) -> None:
-        """Removes the partitions from `left` of which the drive lacks a shard. Raises ClusterError."""
+        """Removes each partition from `candidates` that has a required shard in the drive's repair queue.
+
+        Raises ClusterError.
+        """
         after: DataId | None = NO_DATA_ID
-        while left and after is not None:
+        while candidates and after is not None:
             request = ListMissingShards(
                 after=after,
                 limit=self._settings.rows,
@@ -286,13 +315,16 @@ class Completion:
                 raise UnavailableError("the drive does not answer")
             for repair in page.repairs:
                 partition = copier.locate(repair.owner)
-                is_wanted = partition in left and repair.data_id not in unnamed
-                if is_wanted and not await self._is_excused(drive, left[partition], repair):
-                    del left[partition]
+                is_wanted = partition in candidates and repair.data_id not in unreferenced
+                if is_wanted and not await self._is_excused(drive, candidates[partition], repair):
+                    del candidates[partition]
             after = page.next
 
     async def _is_excused(self, drive: Drive, target: PositionRef, shard: MissingShard) -> bool:
-        """Returns whether a position can be complete without an intact shard. An error concerns only this position."""
+        """Returns whether a position can be complete without this shard, because its body is lost anyway.
+
+        An error counts as no, so that it holds up only this position.
+        """
         with suppress(ClusterError, DriveError):
             await drive.stat_shard(shard.data_id, target.position)  # raises for an unverified file
             if await self._is_lost_for_good(target.partition, shard):
@@ -301,11 +333,13 @@ class Completion:
         return False
 
     async def _salvage(self, drive: Drive, target: PositionRef, shard: MissingShard) -> bool:
-        """Returns whether a body is lost, after giving the drive what is left of its shard."""
+        """Returns whether a body is beyond repair. If so, the drive first gets the intact blocks of its shard."""
         layout = self._agreement.current
         key = shard.data_id, drive.drive_id, position_at(layout, target).since
-        if key in self._salvaged or not self._may_be_lost(shard.data_id):
-            return key in self._salvaged
+        if key in self._salvaged:
+            return True
+        if not self._may_be_lost(shard.data_id):
+            return False
         part = await find_queued_part(self._registers, shard)
         if part is None or target.position >= part.k + part.m:
             return False
@@ -338,6 +372,8 @@ class Completion:
         down = self._layout_drives.find_down()
         holders |= set(former.values()) - down
         may_return = down - self._layout_drives.find_dropped()
-        absent = [number for number, former_drive in former.items() if former_drive in may_return]
+        absent_positions = [
+            number for number, former_drive in former.items() if former_drive in may_return
+        ]
         survey = Survey(self._registers, layout, self._layout_drives, holders)
-        return await survey.is_lost(repair, absent)
+        return await survey.is_lost(repair, absent_positions)

@@ -138,6 +138,7 @@ class DamagedBody:
             stage.abort()
 
     def _chunks(self) -> Iterator[Piece]:
+        """Yields the chunks of the whole body, in order."""
         size = self._part.size
         if not size:
             return
@@ -145,6 +146,7 @@ class DamagedBody:
             yield Piece(self._part, self._shape, run, 0, size)
 
     def _require_answers(self) -> None:
+        """Raises UnavailableError if a drive has given no definite answer, and has not been written off."""
         if awaited := (self._silent | self._doubted).difference(self._written_off):
             raise UnavailableError(
                 f"drive {min(awaited).hex()[:8]} does not answer, and may have the missing data. Bring it back, or "
@@ -152,6 +154,7 @@ class DamagedBody:
             )
 
     async def _read_digests(self) -> bytes | None:
+        """Returns the stripe digests from the first shard in which they match the record, or else None."""
         whole = Piece(self._part, self._shape, range(self._shape.stripes), 0, self._part.size)
         for position, drives in enumerate(self._sources):
             for drive in drives:
@@ -176,7 +179,7 @@ class DamagedBody:
     async def _read_run(
         self, drive: Drive, header: ShardHeader, run: range
     ) -> dict[int, memoryview]:
-        """Finds the intact blocks by bisection."""
+        """Returns the intact blocks of a shard in the stripes `run`, by stripe. It finds corrupt ones by bisection."""
         lengths = self._shape.block_lengths(run.start, run.stop)
         try:
             blocks = await self._ask(drive, partial(drive.read_blocks, header, run.start, lengths))
@@ -188,7 +191,11 @@ class DamagedBody:
         return dict(zip(run, blocks, strict=True))
 
     async def _ask(self, drive: Drive, read: Callable[[], Awaitable[_T]]) -> _T:
-        """Raises DriveError. A drive that has once failed to give a definite answer is not asked again."""
+        """Returns the result of a read from a drive, and notes whether the drive has given a definite answer.
+
+        That a shard is missing or corrupt is a definite answer, and is raised as such. After any other failure or a
+        timeout, this raises a plain DriveError, and the drive is not asked again.
+        """
         if drive.state in SERVING_FILES and drive.drive_id not in self._silent:
             with trio.move_on_after(self._context.settings.stage_seconds):
                 try:

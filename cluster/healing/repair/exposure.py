@@ -43,8 +43,9 @@ async def has_exposed_body(
 ) -> bool:
     """Returns whether a version or an uploaded part is readable now, but not without the drives in `gone`.
 
-    The repair queues are read until such a body is found. Uploads whose hybrid time in milliseconds is in `ignored`
-    do not count. Raises UnavailableError if the answer cannot be determined.
+    `gone` holds the drives that are out of service, and those in `stopping`, which still respond. The repair queues are
+    read until such a body is found. Uploads whose hybrid time in milliseconds is in `ignored` do not count. Raises
+    UnavailableError if the answer cannot be determined.
     """
     exposed: list[LackingBody] = []
 
@@ -52,12 +53,14 @@ async def has_exposed_body(
         part = None if exposed else await _find_part(copier, body)
         if part is None:
             return
-        # A body that is already unreadable must not block the restart of every node.
         holders = drives_of(body.partition)[: part.k + part.m]
         intact = body.count_intact(part)
         formers = [drive.former for drive in holders if isinstance(drive, SucceedingDrive)]
         leaving = [drive for drive in (*holders, *formers) if drive.drive_id in stopping]
-        if intact < part.k <= intact + await _count_shards(copier, leaving, body):
+        if intact >= part.k:
+            return
+        # A body that is already unreadable must not block the restart of every node.
+        if intact + await _count_shards(copier, leaving, body) >= part.k:
             exposed.append(body)
 
     after: DataId | None = NO_DATA_ID
@@ -70,8 +73,8 @@ async def has_exposed_body(
         bodies, after, is_complete = await read_repair_queues(
             copier, drives_of, remaining, after, gone
         )
-        few = (body for body in bodies if body.may_be_unreadable(copier.registers.layout()))
-        counted = [body for body in few if data_id_hlc(body.repair.data_id) not in ignored]
+        endangered = (body for body in bodies if body.may_be_unreadable(copier.registers.layout()))
+        counted = [body for body in endangered if data_id_hlc(body.data_id) not in ignored]
         failures = await for_each(counted, copier.settings.at_once, check)
         if not exposed and (failures or not is_complete):
             raise UnavailableError("the repair queues cannot be checked")
@@ -79,7 +82,7 @@ async def has_exposed_body(
 
 
 async def _find_part(copier: Copier, body: LackingBody) -> Part | None:
-    """Returns None if no readable record refers to the body. Raises UnavailableError."""
+    """Returns a queued body's description, or None if no readable record refers to it. Raises UnavailableError."""
     try:
         return await find_queued_part(copier.registers, body.repair)
     except (StaleBucketError, CorruptError):  # the bucket is deleted, or the part list is lost
@@ -88,6 +91,6 @@ async def _find_part(copier: Copier, body: LackingBody) -> Part | None:
 
 async def _count_shards(copier: Copier, drives: Sequence[Drive], body: LackingBody) -> int:
     """Counts the drives that may hold their shard of the body."""
-    request = FindLacking(data=[body.repair.data_id], epoch=copier.epoch)
+    request = FindLacking(data=[body.data_id], epoch=copier.epoch)
     replies = await copier.ask_each([(drive, request) for drive in drives])
     return sum(not (isinstance(reply, Lacking) and reply.data) for reply in replies)

@@ -68,15 +68,15 @@ class GivingUp:
         registers = self._store.context.registers
         version_id = await resolve_version(registers, self.key_ref, version_id)
         ref, _ = await locate_version(registers, self.key_ref, version_id)
-        same = await self._require_lost(ref, version_id)
+        unchanged = await self._require_lost(ref, version_id)
         await self._store.delete(
-            self._bucket, self._key, (same,), version_id=version_id or b"", cause=_DELETION
+            self._bucket, self._key, (unchanged,), version_id=version_id or b"", cause=_DELETION
         )
 
     async def delete_part(self, ref: RegisterRef) -> None:
         """Deletes a part of an open upload. The upload keeps its other parts, and this one can be uploaded again."""
-        same = await self._require_lost(ref, None)
-        await self._store.context.registers.commit(ref, DeleteVersion(), expect=(same,))
+        unchanged = await self._require_lost(ref, None)
+        await self._store.context.registers.commit(ref, DeleteVersion(), expect=(unchanged,))
 
     async def delete_record(self, ref: RegisterRef) -> None:
         """Replaces a record of which every copy is corrupt with a tombstone.
@@ -110,7 +110,10 @@ class GivingUp:
         await registers.confirm(ref, rewrite=True)
 
     async def _require_corrupt(self, ref: RegisterRef) -> int:
-        """Returns a hybrid time above which no drive of the row has promised anything."""
+        """Raises ConfigError unless every copy of a row is corrupt, or UnavailableError if a drive does not answer.
+
+        Returns a hybrid time in milliseconds above which no drive of the row has promised anything.
+        """
         registers = self._store.context.registers
         try:
             await registers.read(ref)
@@ -130,7 +133,10 @@ class GivingUp:
         return max(max(page.ceiling_ms, page.gc_floor.hlc) for page in pages)
 
     async def _require_lost(self, ref: RegisterRef, version_id: bytes | None) -> AttributesAre:
-        """Returns the precondition that the register still has the version that was examined."""
+        """Raises ConfigError unless some data of a version is proved to be lost, within one epoch of the layout.
+
+        Returns a precondition for the deletion, which holds while the register has the version that was examined.
+        """
         context = self._store.context
         version = find_version((await context.registers.read(ref)).state, version_id)
         if version is None:
@@ -153,6 +159,7 @@ class GivingUp:
         raise UnavailableError(_CHANGED)
 
     async def _is_lost(self, ref: RegisterRef, version: Version) -> bool:
+        """Returns whether a version's inline data or part list is lost, or one of its parts cannot be decoded."""
         context = self._store.context
         copier = Copier(context.registers, key_space_of(ref.row), HealingSettings())
         if version.body is not None and await copier.is_body_lost(ref.row, version.body):

@@ -20,10 +20,14 @@ async def confirm_lacking(
     partition: PartitionId,
     lacking: Collection[int],
 ) -> list[int]:
-    """Returns the positions of `lacking` except those whose new drive has an intact or unverified file of the body."""
+    """Returns those of the positions `lacking` at which the shard of a body really has to be rebuilt.
+
+    A drive that has lost its index is being rebuilt in place, and may still have the file. Such a drive is asked. For
+    all other drives, the repair queue is trusted.
+    """
     positions = context.layout().partition(partition).positions
     drives = context.drives_of(partition)
-    new = {
+    rebuilding = {
         number
         for number, position in enumerate(positions)
         if not (position.data_complete or position.was_handed_over)
@@ -31,11 +35,12 @@ async def confirm_lacking(
     return [
         number
         for number in lacking
-        if number not in new or await _lacks(copier, drives[number], data_id, number)
+        if number not in rebuilding or await _lacks(copier, drives[number], data_id, number)
     ]
 
 
 async def _lacks(copier: Copier, drive: Drive, data_id: DataId, position: int) -> bool:
+    """Returns whether a shard's file is missing or corrupt. A file that is not verified yet counts as intact."""
     try:
         if await drive.stat_shard(data_id, position) is None:
             return True

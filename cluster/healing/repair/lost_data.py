@@ -46,16 +46,17 @@ class LostData(msgspec.Struct, frozen=True):
 async def find_lost_data(
     copier: Copier, drives_of: DrivesOf, limit: int, lost: list[LostData]
 ) -> None:
-    """Appends what needs the unreadable bodies in the repair queues to `lost`, until it has `limit` entries.
+    """Appends the versions and uploaded parts whose bodies have too few shards to `lost`, up to `limit` entries.
 
-    If the call is cancelled, `lost` holds the results so far. Raises ClusterError.
+    The candidates come from the repair queues. For a shared body, all versions that refer to it are listed. If the call
+    is cancelled, `lost` holds the results so far. Raises ClusterError.
     """
     after: DataId | None = NO_DATA_ID
     registers = copier.registers
 
     async def check(body: LackingBody) -> None:
         ref = healing_ref(body.repair.owner)
-        users = await _find_users(registers, ref, lambda part: part.data_id == body.repair.data_id)
+        users = await _find_users(registers, ref, lambda part: part.data_id == body.data_id)
         if not users or len(lost) >= limit:
             return
         *_, part = users[0]
@@ -75,8 +76,8 @@ async def find_lost_data(
     while after is not None and len(lost) < limit:
         drives = registers.directory.of_key_space(copier.key_space).drives
         bodies, after, _ = await read_repair_queues(copier, drives_of, drives, after)
-        few = [body for body in bodies if body.may_be_unreadable(registers.layout())]
-        await for_each(few, copier.settings.at_once, check)
+        endangered = [body for body in bodies if body.may_be_unreadable(registers.layout())]
+        await for_each(endangered, copier.settings.at_once, check)
 
 
 async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> None:

@@ -30,10 +30,11 @@ from cluster.drives.window import Window
 from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.shards.files import direct_io_buffer_size
 from cluster.erasure.codec import codec_for
-from cluster.erasure.geometry import Geometry
+from cluster.erasure.geometry import Geometry, block_bytes
 from cluster.erasure.shard_format import ShardHeader, digest_root
 from cluster.healing.repair.damaged_body import DamagedBody
 from cluster.layout.document import Layout
+from cluster.layout.position_set import PositionSet
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
 from cluster.objects.read.get import cut_piece
@@ -71,12 +72,12 @@ class _Body:
 
     @property
     def positions(self) -> list[int]:
-        """The positions of the lost shards."""
+        """The positions of the lost shards, in the order of `lost`."""
         return [shard.header.position for shard in self.lost]
 
 
 class Rebuilder:
-    """Rebuilds shards for one node."""
+    """Rebuilds shards for one node. Concurrent calls share its threads and its limit on memory."""
 
     def __init__(self, context: StoreContext, switch: BackgroundSwitch) -> None:
         self._context = context
@@ -91,7 +92,11 @@ class Rebuilder:
         self._memory = Window(self._limit_memory)
 
     def _limit_memory(self) -> float:
-        """Returns the bytes that may be in flight: what the sources deliver soon, or the share beside many clients."""
+        """Returns how many bytes of chunks may be in flight.
+
+        That is what the sources have delivered in the last `_WINDOW_SECONDS`, but at least the fair share of background
+        work beside clients, and one chunk. It never exceeds half of the node's buffers.
+        """
         context = self._context
         measured = self._delivered.read(trio.current_time())
         wanted = max(measured, self._switch.fair_bytes, context.layout().chunk)
@@ -176,13 +181,18 @@ class Rebuilder:
             yield
 
     async def _rebuild_chunk(self, body: _Body, piece: Piece) -> None:
-        """Computes and writes the blocks of one chunk. The calls for a body must begin in the order of its chunks."""
-        earlier = body.written
-        written = body.written = trio.Event()
+        """Computes and writes the blocks of one chunk. The calls for a body must begin in the order of its chunks.
+
+        Chunks are computed concurrently, but a shard is written sequentially. So each call waits for the event of the
+        previous one before it writes, and leaves its own event in `body.written` for the next.
+        """
+        previous_written = body.written
+        written = trio.Event()
+        body.written = written
         async with self._admit(body.throttle, piece):
             blocks, body.digests = await self._obtain_blocks(body, piece)
-            if earlier is not None:
-                await earlier.wait()
+            if previous_written is not None:
+                await previous_written.wait()
             write = partial(_write, is_last=piece.run.stop == piece.shape.stripes)
             await run_together(
                 *(
@@ -193,7 +203,11 @@ class Rebuilder:
             written.set()
 
     async def _obtain_blocks(self, body: _Body, piece: Piece) -> _Rebuilt:
-        """Returns the lost blocks from the cheapest source that supplies them."""
+        """Returns the lost blocks of one chunk from the cheapest source that supplies them.
+
+        It first tries to copy them from the previous drives, then to compute them from this node's shard files, and
+        finally to compute them from any drives. Only the duration of the attempt that succeeds is recorded.
+        """
         begun = trio.current_time()
         rebuilt = await _copy_from_former(piece, body.lost, body.digests, self._patience.seconds)
         if rebuilt is None:
@@ -201,7 +215,9 @@ class Rebuilder:
             rebuilt = await self._compute_locally(body, piece)
         if rebuilt is None:
             begun = trio.current_time()
-            rebuilt = await _compute(self._context, body.owner, piece, body.positions, body.digests)
+            rebuilt = await _compute_from_any_drives(
+                self._context, body.owner, piece, body.positions, body.digests
+            )
         self._patience.add(trio.current_time() - begun)
         self._delivered.add(piece.held_bytes, trio.current_time())
         return rebuilt
@@ -210,7 +226,9 @@ class Rebuilder:
         """Computes the lost blocks from this node's shard files, or returns None if ChunkRead must be used."""
         context = self._context
         part = piece.part
-        if piece.held_bytes <= SMALL_WORK or (body.digests is None and not piece.is_whole):
+        # Without the stripe digests, only a whole body can be verified, by the checksum in its record.
+        can_verify = body.digests is not None or piece.is_whole
+        if piece.held_bytes <= SMALL_WORK or not can_verify:
             return None
         shards = _find_local_shards(context, body.owner, piece, body.positions)
         if not shards:
@@ -245,9 +263,8 @@ async def _read_digests(context: StoreContext, body: _Body, piece: Piece) -> byt
     """Returns the digests of a part if they are readable, preferably from a disk that is not busy with its blocks."""
     with suppress(UnavailableError):
         sources = _find_local_shards(context, body.owner, piece, body.positions)
-        return await ChunkRead(
-            context, body.owner, piece, [*body.positions, *sources]
-        ).read_digests()
+        avoided = [*body.positions, *sources]
+        return await ChunkRead(context, body.owner, piece, avoided).read_digests()
     return None
 
 
@@ -262,17 +279,22 @@ async def _copy_from_former(
     with suppress(DriveError), trio.move_on_after(seconds):
         digests = digests or await formers[0].read_digests(lost[0].header, piece.shape.stripes)
         if digest_root(digests) == piece.part.digest_root:
-            return [
+            blocks: list[list[Blob]] = [
                 list(await former.read_blocks(shard.header, piece.run.start, lengths))
                 for former, shard in zip(formers, lost, strict=True)
-            ], digests
+            ]
+            return blocks, digests
     return None
 
 
 def _list_local_sources(
     context: StoreContext, owner: RowKey, part: Part, lost: Collection[int]
 ) -> list[tuple[DriveId, LocalShard]]:
-    """Returns the files on this node from which the lost shards of a part may be copied or computed."""
+    """Returns the files on this node from which the lost shards of a part may be copied or computed.
+
+    These are the files on the previous drives of the lost positions, or else the other shards. The result only serves
+    to sort repairs by disk address, so it is empty for a small part.
+    """
     if part.size <= SMALL_WORK:
         return []
     drives = dict(enumerate(context.drives_for(owner)[: part.k + part.m]))
@@ -298,7 +320,7 @@ def _list_local_sources(
 def _find_local_shards(
     context: StoreContext, owner: RowKey, piece: Piece, lost: Collection[int]
 ) -> dict[int, LocalShard]:
-    """Returns k shards on this node by position, or none if it has fewer."""
+    """Returns k shard files of a chunk by position, from drives of this node that are not slow, or else none at all."""
     shards = dict[int, LocalShard]()
     now = trio.current_time()
     part = piece.part
@@ -328,12 +350,17 @@ def _verify_and_code(
     plain, computed_digests = assemble(piece, dict(sorted(shards.items())))
     if not piece.is_right(computed_digests, digests):
         return None
-    return _code(piece.part, plain, lost), digests or computed_digests
+    return _encode_blocks(piece.part, plain, lost), digests or computed_digests
 
 
-async def _compute(
+async def _compute_from_any_drives(
     context: StoreContext, owner: RowKey, piece: Piece, lost: Sequence[int], digests: bytes | None
 ) -> _Rebuilt:
+    """Reads a chunk as a GET does, and computes its blocks at the positions `lost`.
+
+    `digests` are those of the part's stripes, or None if they have yet to be read. Raises UnavailableError or
+    CorruptError if the chunk cannot be decoded.
+    """
     read = ChunkRead(context, owner, piece, lost)
     is_small = piece.held_bytes <= SMALL_WORK
     if is_small:  # many small repairs already run concurrently
@@ -347,26 +374,32 @@ async def _compute(
             plain, _ = await damaged.decode(piece, digests)
         except CorruptError:
             raise error from None
-    code = partial(_code, piece.part, plain, lost)
-    is_quick = is_small or set(lost).issubset(piece.positions[: piece.part.k])
-    blocks = code() if is_quick else await context.runtime.offload(code)
+    code = partial(_encode_blocks, piece.part, plain, lost)
+    needs_no_parity = set(lost).issubset(piece.positions[: piece.part.k])
+    blocks = code() if is_small or needs_no_parity else await context.runtime.offload(code)
     return blocks, digests
 
 
-def _is_needed(layout: Layout, partition: PartitionId, part: Part, position: int) -> bool:
-    """Returns whether a missing shard is important enough to be written to the reserve of a full drive.
+def _may_use_reserve(layout: Layout, partition: PartitionId, part: Part, position: int) -> bool:
+    """Returns whether a missing shard may be written to the reserve of a drive that is out of space.
 
-    It is, unless the PUT left this position out, the body nevertheless got as many parity shards as the store's code
-    has, and the position is already complete.
+    A PUT skips full drives, and makes up for that with fewer data shards. The shards that it has skipped are queued
+    for repair like any others, but such a body is as safe without them as the store promises. They must not use up the
+    reserve, which is kept for the index and for repairs that restore redundancy.
     """
-    has_parity = part.staged.bit_count() - part.k >= layout.code.m
-    is_complete = layout.partition(partition).positions[position].data_complete
-    return bool(part.staged >> position & 1) or not has_parity or not is_complete
+    stored_by_put = PositionSet(part.staged)
+    if position in stored_by_put:
+        return True  # the shard has existed, and is lost
+    if len(stored_by_put) - part.k < layout.code.m:
+        return True  # the body has fewer parity shards than the store's code
+    # A position that has moved to this drive can be completed only when no shard is missing.
+    return not layout.partition(partition).positions[position].data_complete
 
 
 def _open_stages(
     context: StoreContext, owner: RowKey, part: Part, positions: Collection[int]
 ) -> list[_LostShard]:
+    """Begins to write a part's shards at `positions`, and returns those whose drives have accepted that."""
     partition = context.partition_for(owner)
     drives = context.drives_of(partition)
     lost = []
@@ -380,9 +413,10 @@ def _open_stages(
             block=part.block,
             codec=part.codec,
         )
-        # The last half of a drive's reserve is kept for its index, and for shards that are needed.
         is_out_of_space = drives[position].state is DriveState.OUT_OF_SPACE
-        for_repair = not is_out_of_space or _is_needed(context.layout(), partition, part, position)
+        for_repair = not is_out_of_space or _may_use_reserve(
+            context.layout(), partition, part, position
+        )
         try:
             stage = drives[position].open_stage(
                 header, part.size // part.k + 1, for_repair=for_repair
@@ -393,19 +427,16 @@ def _open_stages(
     return lost
 
 
-def _code(part: Part, plain: Plain, positions: Sequence[int]) -> list[list[Blob]]:
+def _encode_blocks(part: Part, plain: Plain, positions: Sequence[int]) -> list[list[Blob]]:
     """Returns the blocks for each of `positions`. Data blocks are views of the plaintext."""
     codec = codec_for(part.k, part.m, part.codec)
-    k = part.k
     parity = [position for position in positions if position in codec.parity_positions]
     blocks: list[list[Blob]] = [[] for _ in positions]
-    for pieces in plain:
-        length = -(-sum(map(len, pieces)) // k)
+    for data_blocks in plain:
+        length = block_bytes(sum(map(len, data_blocks)), part.k)
         stripe = {
-            position: piece
-            if len(piece) == length
-            else memoryview(bytes(piece).ljust(length, b"\0"))
-            for position, piece in zip(codec.data_positions, pieces, strict=True)
+            position: _pad(block, length)
+            for position, block in zip(codec.data_positions, data_blocks, strict=True)
         }
         stripe |= dict(zip(parity, codec.rebuild(stripe, length, parity), strict=True))
         for index, position in enumerate(positions):
@@ -413,7 +444,18 @@ def _code(part: Part, plain: Plain, positions: Sequence[int]) -> list[list[Blob]
     return blocks
 
 
+def _pad(block: memoryview, length: int) -> memoryview:
+    """Returns a block of a body's last stripe with zeros appended up to `length`, and any other block unchanged."""
+    if len(block) == length:
+        return block
+    return memoryview(bytes(block).ljust(length, b"\0"))
+
+
 async def _write(shard: _LostShard, blocks: Sequence[Blob], *, is_last: bool) -> None:
+    """Writes the next blocks of a shard. A failure is left in `shard.error`, so that the other shards go on.
+
+    A small last chunk is only kept, because `_close` can send it in the same call.
+    """
     if is_last and sum(map(len, blocks)) <= _KEPT_BYTES:
         shard.last = blocks
     elif shard.error is None:
@@ -424,6 +466,7 @@ async def _write(shard: _LostShard, blocks: Sequence[Blob], *, is_last: bool) ->
 
 
 async def _close(shard: _LostShard, digests: bytes) -> None:
+    """Makes a shard durable, with the stripe digests of its part. A failure is left in `shard.error`."""
     if shard.error is None:
         try:
             await shard.stage.close(digests, shard.last)

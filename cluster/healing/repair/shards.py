@@ -31,6 +31,7 @@ from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.layout.document import Layout
 from cluster.layout.partitions import Code, KeySpace
+from cluster.layout.position_set import PositionSet
 from cluster.metadata.members import DrivesOf
 from cluster.objects.context import StoreContext
 from cluster.register.anti_entropy import (
@@ -44,15 +45,18 @@ from cluster.register.anti_entropy import (
 from cluster.register.records import Part
 from cluster.register.remote_bodies import BodyVerdict, first_check
 
-_LOST_KEPT = 1000  # how many unrepairable bodies are remembered
-_UNNAMED_KEPT = 1000
-_LEFT_KEPT = 256
+# The most bodies that are remembered as unrepairable, as not referenced yet, and as a round's sample of the queues.
+_MAX_LOST = 1000
+_MAX_UNREFERENCED = 1000
+_MAX_SAMPLED = 256
 _LARGE_BYTES = 8 << 20  # a smaller body counts as a fraction of one in `repairs_at_once`
 # The fraction of bodies that a node repairs although another node is responsible, in case that node cannot.
 _TAKEOVER_FRACTION = 0.05
 
 
 AfterRound: TypeAlias = Callable[[Collection[DataId]], Awaitable[None]]
+# For each position, the bodies whose shard its drive lacks, or None if the drive has not responded.
+_LackingByPosition: TypeAlias = Mapping[int, Collection[DataId] | None]
 
 
 class BeyondRepair(msgspec.Struct, frozen=True):
@@ -63,22 +67,30 @@ class BeyondRepair(msgspec.Struct, frozen=True):
 
 
 class LackingBody(msgspec.Struct, frozen=True):
-    """A body that lacks shards."""
+    """A body from a repair queue, with what the drives of its partition have answered about their shards of it.
 
-    repair: MissingShard
+    The record has not been read yet, so the body's code is unknown, and it may even be garbage.
+    """
+
+    repair: MissingShard  # its entry in the repair queue
     partition: PartitionId
     lacking: Collection[int]  # positions whose drives lack their shard and can accept it
-    holders: int  # bitmap of the positions whose drives know of no missing shard
+    # The positions whose present or previous drive has answered, and does not list its shard as missing.
+    holders: PositionSet
 
     @property
-    def good(self) -> int:
+    def data_id(self) -> DataId:
+        """The id of the body."""
+        return self.repair.data_id
+
+    @property
+    def intact_shards(self) -> int:
         """The number of intact shards as far as the drives know. It may be too high while the code changes."""
-        return self.holders.bit_count()
+        return len(self.holders)
 
     def count_intact(self, code: Code | Part) -> int:
-        """Returns the number of intact shards if the body has this code."""
-        positions_of_code = (1 << (code.k + code.m)) - 1
-        return (self.holders & positions_of_code).bit_count()
+        """Returns the number of intact shards if the body has this code, and so uses only the first k + m positions."""
+        return len(self.holders & PositionSet.first(code.k + code.m))
 
     def may_be_unreadable(self, layout: Layout) -> bool:
         """Returns False if the body has enough shards for every code that it may have."""
@@ -90,47 +102,55 @@ class LackingBody(msgspec.Struct, frozen=True):
 class RepairCount:
     """The repair statistics of this process."""
 
-    shards: int = 0
-    bytes: int = 0
+    shards: int = 0  # that have been rebuilt
+    bytes: int = 0  # of those shards
     dropped: int = 0  # queue entries for bodies to which no record refers any more
     lost: dict[DataId, RowKey] = attrs.field(factory=dict)  # unrepairable bodies and their keys
 
     def may_be_lost(self, data_id: DataId) -> bool:
         """Returns whether the repair of a body has failed, or so many have that not all are remembered."""
-        return data_id in self.lost or len(self.lost) >= _LOST_KEPT
+        return data_id in self.lost or len(self.lost) >= _MAX_LOST
+
+
+@attrs.define
+class _Lookup:
+    """What the records say about some queued bodies. A body that is in neither field cannot be decided yet."""
+
+    parts: dict[DataId, Part] = attrs.field(factory=dict)  # the bodies to which a record refers
+    garbage: list[DataId] = attrs.field(factory=list)  # those to which none ever will
 
 
 def rank_bodies(
     partition: PartitionId,
     repairs: Mapping[DataId, MissingShard],
-    answers: Mapping[int, Collection[DataId] | None],
-    takers: Collection[int],
-    former: Mapping[int, Collection[DataId] | None],
+    answers: _LackingByPosition,
+    writable: Collection[int],
+    former_answers: _LackingByPosition,
 ) -> list[LackingBody]:
-    """Returns the bodies of a page that are in one partition, those with the fewest intact shards first.
+    """Combines the drives' answers about the queued bodies of one partition. The most endangered bodies come first.
 
     Args:
-        partition: The partition of their shards.
-        repairs: The repair queue entries.
-        answers: For each position, the bodies that its drive lacks, or None if the drive did not respond.
-        takers: The positions whose drives can accept shards.
-        former: Like `answers`, for the previous drives of positions.
+        partition: The partition of the bodies.
+        repairs: Their entries in the repair queues.
+        answers: What the drive of each position lacks.
+        writable: The positions whose drives can accept shards.
+        former_answers: What the previous drives lack, for the positions whose shards are still moving.
     """
 
-    def has(lacked: Collection[DataId] | None, data_id: DataId) -> bool:
-        return lacked is not None and data_id not in lacked
+    def has_shard(answer: Collection[DataId] | None, data_id: DataId) -> bool:
+        return answer is not None and data_id not in answer
 
     bodies = []
     for data_id, repair in repairs.items():
         lacking = []
-        holders = 0
-        for position, lacked in sorted(answers.items()):
-            if position in takers and lacked is not None and data_id in lacked:
+        holders = []
+        for position, answer in sorted(answers.items()):
+            if position in writable and answer is not None and data_id in answer:
                 lacking.append(position)
-            if has(lacked, data_id) or has(former.get(position), data_id):
-                holders |= 1 << position
-        bodies.append(LackingBody(repair, partition, lacking, holders))
-    return sorted(bodies, key=lambda body: body.good)
+            if has_shard(answer, data_id) or has_shard(former_answers.get(position), data_id):
+                holders.append(position)
+        bodies.append(LackingBody(repair, partition, lacking, PositionSet.of(holders)))
+    return sorted(bodies, key=lambda body: body.intact_shards)
 
 
 async def read_repair_queues(
@@ -142,11 +162,12 @@ async def read_repair_queues(
 ) -> tuple[list[LackingBody], DataId | None, bool]:
     """Reads a page of some drives' repair queues, and asks the drives of these bodies which shards they lack.
 
-    The drives in `without` are not asked, and count as if they had no shards.
+    The page begins behind the data id `after`, in the queues of the drives `queues_of`. The drives in `without` are
+    not asked what they lack, and count as if they had no shards.
 
     Returns:
-        The bodies as from `rank_bodies`, the cursor for the next page (None after the last), and whether the queues of
-            all drives in service were read.
+        The bodies, those with the fewest intact shards first; the value of `after` for the next page, or None after
+        the last page; and whether the queues of all drives in service were read.
     """
     request = ListMissingShards(
         after=after, limit=copier.settings.rows, epoch=copier.epoch, key_space=copier.key_space
@@ -160,49 +181,57 @@ async def read_repair_queues(
             # Entries beyond the shortest page are left for the next call.
             if end is None or repair.data_id <= end:
                 repairs.setdefault(copier.locate(repair.owner), {})[repair.data_id] = repair
-    holders = {partition: drives_of(partition) for partition in repairs}
-    lacking = await _find_lacking(copier, repairs, holders, without)
+    drives_by_partition = {partition: drives_of(partition) for partition in repairs}
+    lacking = await _find_lacking(copier, repairs, drives_by_partition, without)
     bodies: list[LackingBody] = []
-    for partition, drives in holders.items():
+    for partition, drives in drives_by_partition.items():
         answers = {position: lacking.get(drive.drive_id) for position, drive in enumerate(drives)}
-        former = {
+        former_answers = {
             position: lacking.get(drive.former.drive_id)
             for position, drive in enumerate(drives)
             if isinstance(drive, SucceedingDrive)
         }
-        takers = [
-            position
-            for position, drive in enumerate(drives)
-            if drive.state in STAGING or (drive.state in FULL and not drive.cost)
-        ]
-        bodies += rank_bodies(partition, repairs[partition], answers, takers, former)
-    return sorted(bodies, key=lambda body: body.good), end, len(pages) == len(asked)
+        writable = [position for position, drive in enumerate(drives) if _accepts_repairs(drive)]
+        bodies += rank_bodies(partition, repairs[partition], answers, writable, former_answers)
+    return sorted(bodies, key=lambda body: body.intact_shards), end, len(pages) == len(asked)
+
+
+def _accepts_repairs(drive: Drive) -> bool:
+    """Returns whether this node can write a shard to the drive. Only its own node may use a full drive's reserve."""
+    is_local = not drive.cost
+    return drive.state in STAGING or (drive.state in FULL and is_local)
 
 
 async def _find_lacking(
     copier: Copier,
-    data: Mapping[PartitionId, Collection[DataId]],
-    holders: Mapping[PartitionId, Sequence[Drive]],
+    bodies_by_partition: Mapping[PartitionId, Collection[DataId]],
+    drives_by_partition: Mapping[PartitionId, Sequence[Drive]],
     without: Collection[DriveId],
 ) -> dict[DriveId, set[DataId]]:
     """Asks each drive once about the bodies of all its partitions, and returns what those that respond lack."""
     drives = dict[DriveId, Drive]()
-    held = dict[DriveId, tuple[PartitionId, ...]]()
-    for partition, members in holders.items():
+    partitions_by_drive = dict[DriveId, tuple[PartitionId, ...]]()
+    for partition, members in drives_by_partition.items():
         formers = [drive.former for drive in members if isinstance(drive, SucceedingDrive)]
         for drive in (*members, *(former for former in formers if former.state in ANSWERING)):
             if drive.drive_id not in without:
                 drives[drive.drive_id] = drive
-                held[drive.drive_id] = (*held.get(drive.drive_id, ()), partition)
+                partitions_by_drive[drive.drive_id] = (
+                    *partitions_by_drive.get(drive.drive_id, ()),
+                    partition,
+                )
+    # Drives with the same partitions share one request.
     requests = {
         partitions: FindLacking(
-            data=[data_id for partition in partitions for data_id in data[partition]],
+            data=[
+                data_id for partition in partitions for data_id in bodies_by_partition[partition]
+            ],
             epoch=copier.epoch,
         )
-        for partitions in set(held.values())
+        for partitions in set(partitions_by_drive.values())
     }
     replies = await copier.ask_each(
-        [(drives[drive_id], requests[held[drive_id]]) for drive_id in drives]
+        [(drives[drive_id], requests[partitions_by_drive[drive_id]]) for drive_id in drives]
     )
     return {
         drive_id: set(reply.data)
@@ -224,15 +253,19 @@ class RoundPacing:
         A long queue in which nothing can be repaired must not keep the node busy, so the delay grows with the duration
         of idle rounds. A single slow round is ignored, because it may have waited for a disk that has since recovered.
         """
-        usual = min(seconds, self._last_idle_seconds)
+        idle_seconds = min(seconds, self._last_idle_seconds)
         self._last_idle_seconds = seconds if is_idle else 0.0
         if is_idle:
-            return max(self.period_seconds, 10 * usual)
+            return max(self.period_seconds, 10 * idle_seconds)
         return max(0.0, self.period_seconds - seconds)
 
 
 class ShardRepair:
-    """Processes the repair queues of one node's drives while `run` is running."""
+    """Processes the repair queues of one node's drives while `run` is running.
+
+    The work is done in rounds. A round reads the queues page by page, and `_repair_bodies` takes each page through the
+    steps of a repair. A body that cannot be repaired now stays queued, so nothing here has to survive a restart.
+    """
 
     def __init__(
         self, context: StoreContext, settings: HealingSettings, switch: BackgroundSwitch
@@ -243,14 +276,16 @@ class ShardRepair:
         self._me = context.node_id
         self._layout = context.layout
         self._runtime = context.runtime
-        # Bodies that were queued because of an accepted state that may never be chosen.
-        self._unnamed: set[DataId] = set()
-        self._left: set[DataId] = set()  # a sample of the bodies seen in the previous round
-        self._lacking: set[DataId] = set()  # the same for the current round
-        # The unrepairable bodies that this round has not found queued.
-        self._unseen: set[DataId] = set()
         self._rebuilder = Rebuilder(context, switch)
-        self._bodies = Window(lambda: settings.repairs_at_once * _LARGE_BYTES)
+        self._bytes_in_flight = Window(lambda: settings.repairs_at_once * _LARGE_BYTES)
+        # The queued bodies that this round has found neither referenced nor garbage. A drive has queued them because
+        # of a state that it has accepted, but that may never be chosen.
+        self._unreferenced: set[DataId] = set()
+        # Samples of the queued bodies. One that is queued for a second round is repaired by any node that has it.
+        self._queued_last_round: set[DataId] = set()
+        self._queued_this_round: set[DataId] = set()
+        # The bodies of `count.lost` that this round has not met in a queue so far.
+        self._lost_but_not_queued: set[DataId] = set()
         self.count = RepairCount()
 
     async def run(
@@ -264,60 +299,69 @@ class ShardRepair:
         while True:
             begun = trio.current_time()
             before = (self.count.shards, self.count.dropped)
-            self._unnamed.clear()
-            self._left = self._lacking
-            self._lacking = set()
+            self._unreferenced.clear()
+            self._queued_last_round = self._queued_this_round
+            self._queued_this_round = set()
             await self.repair_all()
-            await after_round(self._unnamed)
+            await after_round(self._unreferenced)
             is_idle = before == (self.count.shards, self.count.dropped)
             # With an empty queue, a round is slow only because of the load, and a move may wait for the next one.
-            seconds = trio.current_time() - begun if self._lacking else 0.0
+            seconds = trio.current_time() - begun if self._queued_this_round else 0.0
             delay = pacing.delay_after(seconds, is_idle=is_idle)
-            delay *= 1 + self._runtime.rng.random() / 2
+            delay *= 1 + self._runtime.rng.random() / 2  # so that the nodes do not run in step
             with trio.move_on_after(delay):
                 await wait_for_layout()
 
     async def repair_all(self) -> None:
-        """Processes the repair queues of this node's drives once."""
-        self._unseen = set(self.count.lost)
+        """Processes the repair queues of this node's drives once.
+
+        A body that was beyond repair is forgotten if it has left the queues, because it was deleted or repaired by
+        another node.
+        """
+        self._lost_but_not_queued = set(self.count.lost)
         try:
             await self._repair_weakest_first()
-        except ClusterError:  # no quorum now: the next round tries again
-            self._unseen.clear()
-        for data_id in self._unseen:
+        except ClusterError:
+            # There is no quorum now, and the next round tries again. The unread pages may hold any lost body.
+            self._lost_but_not_queued.clear()
+        for data_id in self._lost_but_not_queued:
             self.count.lost.pop(data_id, None)
 
     async def _repair_weakest_first(self) -> None:
         """Scans the repair queues once for each number of intact shards that occurs, lowest first."""
-        good: float = 0
-        while good < math.inf:
-            good = await self._scan_queues(good)
+        max_intact: float = 0
+        while max_intact < math.inf:
+            max_intact = await self._scan_queues(max_intact)
 
-    async def _scan_queues(self, most: float) -> float:
-        """Repairs the bodies with at most `most` intact shards. Returns the next higher count, or infinity.
+    async def _scan_queues(self, max_intact: float) -> float:
+        """Reads all pages of the queues, and repairs the bodies that have at most `max_intact` intact shards.
 
-        If the queues fit into one page, all bodies are repaired, whatever `most` is.
+        Returns the fewest intact shards of any body that it has skipped, or infinity if it has skipped none.
         """
         copier = Copier(self._context.registers, KeySpace.OBJECTS, self._settings)
         after: DataId | None = NO_DATA_ID
-        left = math.inf
+        next_max_intact = math.inf
         while after is not None:
             await self._switch.wait_running()
-            is_first = after == NO_DATA_ID
-            drives_of = self._context.drives_of
-            mine = self._own_drives()
-            bodies, after, _ = await read_repair_queues(copier, drives_of, mine, after)
+            is_first_page = after == NO_DATA_ID
+            bodies, after, _ = await read_repair_queues(
+                copier, self._context.drives_of, self._own_drives(), after
+            )
             if not bodies:
                 continue
-            self._unseen.difference_update(body.repair.data_id for body in bodies)
-            if is_first and after is None:
-                most = math.inf  # there is only one page, and it is already sorted
-            await self._repair_bodies(copier, [body for body in bodies if body.good <= most])
-            left = min([left, *(body.good for body in bodies if body.good > most)])
-        return left
+            self._lost_but_not_queued.difference_update(body.data_id for body in bodies)
+            if is_first_page and after is None:
+                max_intact = math.inf  # the only page is already sorted, so one scan is enough
+            due = [body for body in bodies if body.intact_shards <= max_intact]
+            skipped = [body for body in bodies if body.intact_shards > max_intact]
+            await self._repair_bodies(copier, due)
+            for body in skipped:
+                next_max_intact = min(next_max_intact, body.intact_shards)
+        return next_max_intact
 
     def _own_drives(self) -> list[Drive]:
         """Returns this node's drives that hold a position."""
+        # The context finds a drive only by a position, and any one of the drive's positions will do.
         places = {
             position.drive: (partition.id, number)
             for partition in self._layout().partitions
@@ -329,145 +373,170 @@ class ShardRepair:
     # -- repairing
 
     async def _repair_bodies(self, copier: Copier, bodies: Sequence[LackingBody]) -> None:
-        """Rebuilds the shards of the bodies for which this node is responsible, and unqueues those that are garbage."""
-        layout = self._layout()
+        """Takes this node's share of a page of the queues through the steps of a repair.
 
-        def is_mine(body: LackingBody) -> bool:
-            positions = layout.partition(body.partition).positions
-            first = min(body.lacking)
-            is_first = first < len(positions) and positions[first].node == self._me
-            # The responsible node may not know that its drive lacks the shard, if the state that refers to it reached
-            # only a few drives.
-            return (
-                is_first
-                or body.repair.data_id in self._left
-                or self._runtime.rng.random() < _TAKEOVER_FRACTION
-            )
+        The record of each body decides what happens to it. If the record refers to it, its missing shards are rebuilt.
+        If it is garbage, it is removed from the queues. Otherwise it stays queued.
+        """
+        claimed = [body for body in bodies if body.lacking and self._should_repair(body)]
+        claimed = await self._without_kept_files(copier, claimed)
+        self._add_to_sample(bodies)
+        lookup = await self._look_up_bodies(claimed)
+        referenced = [body for body in claimed if body.data_id in lookup.parts]
+        await self._rebuild_bodies(referenced, lookup.parts)
+        if lookup.garbage:
+            partitions = {body.partition for body in claimed if body.data_id in lookup.garbage}
+            await self._unqueue_garbage(copier, lookup.garbage, partitions)
 
-        claimed = [body for body in bodies if body.lacking and is_mine(body)]
-        mine = await self._confirm(copier, claimed)
-        capacity = _LEFT_KEPT - len(self._lacking)
-        self._lacking.update(body.repair.data_id for body in bodies[: max(capacity, 0)])
-        parts: dict[DataId, Part] = {}
-        gone: list[DataId] = []
-        by_owner: dict[RowKey, list[MissingShard]] = {}
-        for body in mine:
-            by_owner.setdefault(body.repair.owner, []).append(body.repair)
+    def _should_repair(self, body: LackingBody) -> bool:
+        """Returns whether this node repairs a body, which is normally left to the node of its first lacking position.
 
-        async def find(owner: RowKey) -> None:
-            async with self._switch.throttle().repair_slot(0):
-                await self._find_parts(owner, by_owner[owner], parts, gone)
+        That node may not know that its drive lacks the shard, if the state that refers to the body has reached only a
+        few drives. So the other nodes take over a body that stays queued, and a random fraction of all.
+        """
+        positions = self._layout().partition(body.partition).positions
+        first_lacking = min(body.lacking)
+        if first_lacking < len(positions) and positions[first_lacking].node == self._me:
+            return True
+        if body.data_id in self._queued_last_round:
+            return True
+        return self._runtime.rng.random() < _TAKEOVER_FRACTION
 
-        async def repair(body: LackingBody) -> None:
-            part = parts[body.repair.data_id]
-            async with self._bodies.hold(min(part.size, _LARGE_BYTES)):
-                await self._repair(body, part)
+    def _add_to_sample(self, bodies: Sequence[LackingBody]) -> None:
+        """Remembers the first bodies of this round, so that the next round can tell whether they are still queued."""
+        capacity = max(_MAX_SAMPLED - len(self._queued_this_round), 0)
+        self._queued_this_round.update(body.data_id for body in bodies[:capacity])
 
-        await for_each(sorted(by_owner), self._settings.at_once, find)
-        known = [body for body in mine if body.repair.data_id in parts]
-        await for_each(await self._sort(known, parts), self._settings.at_once, repair)
-        if gone:
-            request = DropMissingShards(data=gone, epoch=copier.epoch)
-            partitions = {body.partition for body in mine if body.repair.data_id in gone}
-            drives = {
-                drive.drive_id: drive
-                for partition in sorted(partitions)
-                for drive in self._context.drives_of(partition)
-            }
-            await copier.ask_each([(drive, request) for drive in drives.values()])
-            self.count.dropped += len(gone)
-
-    async def _sort(
-        self, bodies: Sequence[LackingBody], parts: Mapping[DataId, Part]
+    async def _without_kept_files(
+        self, copier: Copier, bodies: Sequence[LackingBody]
     ) -> list[LackingBody]:
-        """Sorts bodies by their number of intact shards, and then as they lie on the disks, or else by their age."""
-        addresses = await self._rebuilder.locate(
-            [(body.repair.owner, parts[body.repair.data_id], body.lacking) for body in bodies]
-        )
+        """Returns the bodies that really lack shards, each with only those positions.
 
-        def rank(body: LackingBody) -> tuple[int, bool, int, DataId]:
-            data_id = body.repair.data_id
-            return body.good, parts[data_id].size > SMALL_WORK, addresses.get(data_id, 0), data_id
-
-        return sorted(bodies, key=rank)
-
-    async def _confirm(self, copier: Copier, bodies: Sequence[LackingBody]) -> list[LackingBody]:
-        """Leaves out the shards whose files a drive has kept through the renewal of its index."""
-        lacking: dict[DataId, list[int]] = {}
+        A drive that has lost its index queues all its shards, although it still has their files (see kept_files.py).
+        """
+        confirmed: dict[DataId, list[int]] = {}
 
         async def confirm(body: LackingBody) -> None:
-            data_id = body.repair.data_id
-            lacking[data_id] = await confirm_lacking(
-                self._context, copier, data_id, body.partition, body.lacking
+            confirmed[body.data_id] = await confirm_lacking(
+                self._context, copier, body.data_id, body.partition, body.lacking
             )
 
         await for_each(bodies, self._settings.at_once, confirm)
         return [
-            msgspec.structs.replace(body, lacking=positions)
+            msgspec.structs.replace(body, lacking=confirmed[body.data_id])
             for body in bodies
-            if (positions := lacking.get(body.repair.data_id))
+            if confirmed.get(body.data_id)
         ]
 
-    async def _find_parts(
-        self,
-        owner: RowKey,
-        repairs: Sequence[MissingShard],
-        parts: dict[DataId, Part],
-        gone: list[DataId],
-    ) -> None:
-        """Looks up the queued bodies of one key. Adds referenced ones to `parts`, and garbage to `gone`."""
+    async def _look_up_bodies(self, bodies: Sequence[LackingBody]) -> _Lookup:
+        """Reads the records of these bodies, once for each key. A key that cannot be read now is left out."""
+        by_owner: dict[RowKey, set[DataId]] = {}
+        for body in bodies:
+            by_owner.setdefault(body.repair.owner, set()).add(body.data_id)
+        lookup = _Lookup()
+
+        async def look_up(owner: RowKey) -> None:
+            async with self._switch.throttle().repair_slot(0):
+                await self._look_up_key(owner, by_owner[owner], lookup)
+
+        await for_each(sorted(by_owner), self._settings.at_once, look_up)
+        return lookup
+
+    async def _look_up_key(self, owner: RowKey, data_ids: set[DataId], lookup: _Lookup) -> None:
+        """Adds to `lookup` what the record in the row `owner` says about these bodies. Raises ClusterError."""
         ref = healing_ref(owner)
         registers = self._context.registers
-        wanted = {repair.data_id for repair in repairs}
         try:
             state = (await registers.read(ref)).state
-            referenced = {
-                part.data_id: part for part in await read_parts(registers, ref, state, wanted)
-            }
-            if state.uploads and not wanted <= referenced.keys():
-                referenced |= {
-                    part.data_id: part for part in await read_open_parts(registers, ref, state)
-                }
+            of_versions = await read_parts(registers, ref, state, data_ids)
+            referenced = {part.data_id: part for part in of_versions}
+            if state.uploads and not data_ids.issubset(referenced):
+                of_uploads = await read_open_parts(registers, ref, state)
+                referenced |= {part.data_id: part for part in of_uploads}
         except StaleBucketError:  # background work gets this only for deleted buckets
-            gone += wanted
+            lookup.garbage += data_ids
             return
-        parts |= {data_id: referenced[data_id] for data_id in wanted & referenced.keys()}
-        unnamed = sorted(wanted - referenced.keys())
-        if not unnamed:
+        lookup.parts |= {data_id: referenced[data_id] for data_id in data_ids & referenced.keys()}
+        # A body without a reference is not necessarily garbage, because its PUT may still be running.
+        unreferenced = sorted(data_ids - referenced.keys())
+        if not unreferenced:
             return
-        checks = [first_check(data_id, owner) for data_id in unnamed]
+        checks = [first_check(data_id, owner) for data_id in unreferenced]
         verdicts = await decide_bodies(registers, checks, self._settings.limits)
-        for data_id, verdict in zip(unnamed, verdicts, strict=True):
+        for data_id, verdict in zip(unreferenced, verdicts, strict=True):
             if verdict is BodyVerdict.COLLECT:
-                gone.append(data_id)
-            elif len(self._unnamed) < _UNNAMED_KEPT:
-                self._unnamed.add(data_id)
+                lookup.garbage.append(data_id)
+            elif len(self._unreferenced) < _MAX_UNREFERENCED:
+                self._unreferenced.add(data_id)
 
-    async def _repair(self, body: LackingBody, part: Part) -> None:
-        repair = body.repair
-        lost = self.count.lost
-        drives = self._context.drives_for(repair.owner)
-        positions = [
-            position for position in body.lacking if position < min(part.k + part.m, len(drives))
-        ]
-        if not positions:  # the drives of a wider code have no shard of this body
+    async def _rebuild_bodies(
+        self, bodies: Sequence[LackingBody], parts: Mapping[DataId, Part]
+    ) -> None:
+        """Rebuilds the missing shards of these bodies concurrently. `parts` describes each body, as its record does.
+
+        The bodies with the fewest intact shards go first. Among those, the small ones do, and the others follow in
+        the order in which they lie on the disks, or else in that of their age.
+        """
+        addresses = await self._rebuilder.locate(
+            [(body.repair.owner, parts[body.data_id], body.lacking) for body in bodies]
+        )
+
+        def rank(body: LackingBody) -> tuple[int, bool, int, DataId]:
+            is_large = parts[body.data_id].size > SMALL_WORK
+            return body.intact_shards, is_large, addresses.get(body.data_id, 0), body.data_id
+
+        async def rebuild(body: LackingBody) -> None:
+            part = parts[body.data_id]
+            async with self._bytes_in_flight.hold(min(part.size, _LARGE_BYTES)):
+                await self._rebuild_body(body, part)
+
+        await for_each(sorted(bodies, key=rank), self._settings.at_once, rebuild)
+
+    async def _rebuild_body(self, body: LackingBody, part: Part) -> None:
+        """Rebuilds the missing shards of one body and counts them, or reports that it is beyond repair."""
+        owner = body.repair.owner
+        drives = self._context.drives_for(owner)
+        width = part.k + part.m
+        positions = [position for position in body.lacking if position < min(width, len(drives))]
+        if not positions:
+            # While the code changes, a partition can be wider than the body. The further drives need no shard of it.
             copier = Copier(self._context.registers, KeySpace.OBJECTS, self._settings)
             request = DropMissingShards(data=[part.data_id], epoch=copier.epoch)
-            await copier.ask_each([(drive, request) for drive in drives[part.k + part.m :]])
+            await copier.ask_each([(drive, request) for drive in drives[width:]])
             self.count.dropped += 1
             return
         try:
-            done = await self._rebuilder.rebuild(repair.owner, part, positions)
+            rebuilt = await self._rebuilder.rebuild(owner, part, positions)
         except ClusterError as error:
-            if repair.data_id not in lost and len(lost) < _LOST_KEPT:
-                # A throttled page can take longer than the grace period of a body that is deleted meanwhile.
-                needed: dict[DataId, Part] = {}
-                await self._find_parts(repair.owner, [repair], needed, [])
-                if needed:
-                    lost[repair.data_id] = repair.owner
-                    self._runtime.emit(BeyondRepair(repair.owner, str(error)))
+            await self._report_lost(body, str(error))
             return
-        if done:
-            lost.pop(repair.data_id, None)
-        self.count.shards += len(done)
-        self.count.bytes += len(done) * -(-part.size // part.k)
+        if rebuilt:
+            self.count.lost.pop(body.data_id, None)
+        shard_bytes = -(-part.size // part.k)  # rounded up
+        self.count.shards += len(rebuilt)
+        self.count.bytes += len(rebuilt) * shard_bytes
+
+    async def _report_lost(self, body: LackingBody, reason: str) -> None:
+        """Emits BeyondRepair for a body whose repair has failed, once, and only if its record still refers to it."""
+        if body.data_id in self.count.lost or len(self.count.lost) >= _MAX_LOST:
+            return
+        # A throttled page can take longer than the grace period of a body that is deleted meanwhile.
+        owner = body.repair.owner
+        lookup = _Lookup()
+        await self._look_up_key(owner, {body.data_id}, lookup)
+        if lookup.parts:
+            self.count.lost[body.data_id] = owner
+            self._runtime.emit(BeyondRepair(owner, reason))
+
+    async def _unqueue_garbage(
+        self, copier: Copier, garbage: Sequence[DataId], partitions: Collection[PartitionId]
+    ) -> None:
+        """Removes bodies from the repair queues of all drives of these partitions."""
+        request = DropMissingShards(data=garbage, epoch=copier.epoch)
+        drives = {
+            drive.drive_id: drive
+            for partition in sorted(partitions)
+            for drive in self._context.drives_of(partition)
+        }
+        await copier.ask_each([(drive, request) for drive in drives.values()])
+        self.count.dropped += len(garbage)

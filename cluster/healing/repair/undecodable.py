@@ -81,7 +81,7 @@ class Survey:
 
     async def check_page(self, start: RowKey) -> tuple[list[Undecodable], RowKey | None]:
         """Checks the next page of objects. Returns the findings, and the next cursor or None at the end."""
-        rows, following = await self._read_page(KeySpace.OBJECTS, start)
+        rows, next_start = await self._read_page(KeySpace.OBJECTS, start)
         versions = [
             (owner_row(row.row), version, await self._parts_of(row, version))
             for row in rows
@@ -100,10 +100,11 @@ class Survey:
                 counts = [(0, 1)]  # a lost part list counts as a part without shards
             else:
                 counts = [(shards[part.data_id], part.k) for _, part in parts]
+            # The worst part is the one with the fewest shards to spare.
             left, needed = min(counts, key=lambda count: count[0] - count[1], default=(0, 0))
             if left < needed:
                 findings.append(Undecodable(owner, version.version_id, left, needed))
-        return findings, following
+        return findings, next_start
 
     async def is_lost(self, repair: MissingShard, absent: Collection[int]) -> bool:
         """Returns whether a body is referenced but has too few shards. Unlike the other methods, this needs a quorum.
@@ -119,24 +120,27 @@ class Survey:
     async def _count_shards(
         self, parts: Sequence[tuple[RowKey, Part]], assumed: Collection[int] = ()
     ) -> Counter[DataId]:
-        """Counts for each part and owner the positions that are in `assumed`, or whose shard a survivor has."""
+        """Returns the number of surviving shards of each body. `parts` has each body with the row of its key.
+
+        A position counts if its present or previous drive is a survivor and has the shard, or if it is in `assumed`.
+        """
         counts = Counter[DataId]()
-        size = self._settings.rows
+        page_size = self._settings.rows
         by_partition: dict[PartitionId, set[DataId]] = {}
         for owner, part in parts:
-            key = partition_of(self._layout.mask, owner)
-            by_partition.setdefault(key, set()).add(part.data_id)
-        for key, data in by_partition.items():
-            partition = self._layout.partition(key)
-            wanted = list(data)
+            partition_id = partition_of(self._layout.mask, owner)
+            by_partition.setdefault(partition_id, set()).add(part.data_id)
+        for partition_id, data_ids in by_partition.items():
+            partition = self._layout.partition(partition_id)
+            wanted = list(data_ids)
             holders = [
                 (number, self._drives.drive(ref))
                 for number, position in enumerate(partition.positions)
                 for ref in (position.ref, position.previous)
                 if ref is not None and ref.drive in self._survivors
             ]
-            for first in range(0, len(wanted), size):
-                page = wanted[first : first + size]
+            for first in range(0, len(wanted), page_size):
+                page = wanted[first : first + page_size]
                 held = await self._find_held(holders, page) | set(product(assumed, page))
                 counts.update(data_id for _, data_id in held)
         return counts
@@ -169,6 +173,7 @@ class Survey:
     async def _find_held(
         self, holders: Sequence[tuple[int, Drive]], data: Sequence[DataId]
     ) -> set[tuple[int, DataId]]:
+        """Returns the position and the body of each shard that the `holders` have of the bodies in `data`."""
         request = FindLacking(data=data, epoch=self._layout.epoch, is_survey=True)
         replies = await self._copier(KeySpace.SYSTEM).ask_each(
             [(drive, request) for _, drive in holders]
@@ -240,6 +245,7 @@ class Survey:
         return owned
 
     async def _read_body(self, row: SyncRow, body: BodyRef) -> bytes | None:
+        """Returns the inline data or part list to which a row refers, or None if it cannot be read."""
         try:
             ref = healing_ref(row.row)
             return row.bodies.get(body.id) or await self._registers.read_body(ref, body)

@@ -279,8 +279,8 @@ def test_the_most_endangered_bodies_come_first():
     names = [DataId(bytes([number]) * 16) for number in range(3)]
     repairs = {name: MissingShard(name, RowKey(b"owner"), None) for name in names}
     answers = {0: names, 1: names[1:2], 2: [], 3: None}
-    found = rank_bodies(0, repairs, answers, takers=[0, 2], former={})
-    assert [(body.repair.data_id, body.good) for body in found] == [
+    found = rank_bodies(0, repairs, answers, writable=[0, 2], former_answers={})
+    assert [(body.data_id, body.intact_shards) for body in found] == [
         (names[1], 1),
         (names[0], 2),
         (names[2], 2),
