@@ -27,7 +27,10 @@ class Absences:
     _since: dict[DriveId, float] = attrs.field(factory=dict)
 
     def update(self, layout: Layout, down: Collection[DriveId], now: float) -> dict[DriveId, float]:
-        """Records which drives are down, and returns for how many seconds each has been."""
+        """Records which drives are down, and returns for how many seconds each has been.
+
+        The drives of a partition that has no quorum are left out, and their time starts again.
+        """
         if not down:
             self._since = {}
             return {}
@@ -59,7 +62,11 @@ def find_overdue(
     settings: HealingSettings,
     replaced: Collection[NodeId] = (),
 ) -> list[DriveId]:
-    """Returns the usable drives that have been away too long. `spared_nodes` have announced their maintenance."""
+    """Returns the usable drives that have been away so long that they should be marked as failed.
+
+    `absences` has the seconds for which each drive has been down. The `spared_nodes` have announced their maintenance.
+    There is no wait for a drive that was given up, whose node is revoked, or that is down on a `replaced` node.
+    """
     given_up = layout.given_up
 
     def is_overdue(entry: DriveEntry) -> bool:
@@ -82,7 +89,11 @@ def find_dead(
     dropped: Collection[DriveId],
     replaced: Collection[NodeId],
 ) -> set[DriveId]:
-    """Returns the drives whose positions are rebuilt, instead of being handed over."""
+    """Returns the drives whose positions are rebuilt from the others, instead of being handed over.
+
+    These are the drives that their nodes have `dropped`, those given up in a forced recovery, and the failed or
+    retiring ones that cannot hand anything over, because they are down or their node is revoked or `replaced`.
+    """
     usable = {entry.drive for entry in usable_drives(layout)}
     gone = {
         entry.drive for entry in layout.drives if entry.node in {*layout.revoked, *replaced}

@@ -48,10 +48,10 @@ def plan_resize_steps(layout: Layout, states: States, dead: Collection[DriveId])
         drives = [position.drive for position in partition.positions]
         is_wanted = begun.new == layout.target_code.n
         # A dead drive is rebuilt first, unless it is about to be dropped.
-        has_drives = usable.issuperset(drives[begun.old :]) and not any(
-            drive in dead for drive in drives[: begun.new]
-        )
-        if not (is_wanted and has_drives and _can_accept(layout, partition, states)):
+        has_dead_drive = any(drive in dead for drive in drives[: begun.new])
+        are_added_usable = usable.issuperset(drives[begun.old :])
+        can_go_on = is_wanted and are_added_usable and not has_dead_drive
+        if not can_go_on or not _can_accept(layout, partition, states):
             changed.append(resize.as_before(partition))
         elif not resize.list_receivers(partition):
             changed.append(resize.reading_new(partition, layout.epoch + 1))
@@ -74,13 +74,17 @@ def plan_narrowing(
 
 
 def _can_accept(layout: Layout, partition: Partition, states: States) -> bool:
+    """Returns whether the drives that vote now can choose a value in a partition, by both quorums of its resize."""
     voters = voters_of(layout, partition.id)
     down = [ref.drive for ref in voters.refs if states[ref.drive] not in VOTING]
     return not voters.electorate.cannot_accept(voters.bitmap(down))
 
 
 def _are_tagged(drives: Sequence[DriveId], reports: Mapping[DriveId, HoldingsReport]) -> bool:
-    """Until the drives have tagged their rows, their totals need all parts of a split partition in one place."""
+    """Returns whether these drives have all reported that their rows are tagged with the present partitions.
+
+    A drive retags its rows after a split. Until then, its totals need all parts of the split partition in one place.
+    """
     return all(drive in reports and not reports[drive].has_old_tags for drive in drives)
 
 
@@ -107,9 +111,8 @@ class CodeChanger:
             for partition in layout.representatives
         ):
             return None
-        floors = {
-            drive: report.floor_ms for drive, report in (await self._ask_drives(layout)).items()
-        }
+        reports = await self._ask_drives(layout)
+        floors = {drive: report.floor_ms for drive, report in reports.items()}
         return resize.finish_resizes(layout, layout.epoch, floors, gone)
 
     async def advance(self, layout: Layout, states: States, *, is_paused: bool) -> Layout | None:
@@ -155,6 +158,10 @@ class CodeChanger:
         return None if is_verifying and is_early else changed
 
     async def _widen(self, layout: Layout, states: States) -> Layout | None:
+        """Returns the next layout, in which partitions are split as planned or begin to get their further positions.
+
+        It is None if no partition that is too narrow has all its drives. Raises ConfigError if none is ready otherwise.
+        """
         n = layout.target_code.n
         if not any(
             len(partition.positions) < n and is_whole(partition, states)
@@ -166,7 +173,7 @@ class CodeChanger:
             self._planned = layout.epoch, await self._runtime.offload(plan)
         assignment = self._planned[1]
         if len(assignment.partitions) > len(layout.partitions):
-            return with_plan(layout, assignment)
+            return with_plan(layout, assignment)  # the partitions are split first
         reports = await self._ask_drives(layout)
 
         def is_ready(widened: Partition) -> bool:

@@ -55,23 +55,23 @@ class ClusterGrowth:
 
         A forced system set tolerates no failure at all, so it is replaced at once.
         """
-        seen = None
-        since = 0.0
+        last_seen = None
+        unchanged_since = 0.0
         while True:
             await trio.sleep(_CHECK_SECONDS)
             layout = self._agreement.current
             # A move makes new epochs for hours, so only the list of drives counts.
-            now = (
+            shape = (
                 (layout.members, usable_drives(layout))
                 if layout.drives
                 else (layout, self._layout_drives.free_drives())
             )
-            if now != seen:
-                seen = now
-                since = trio.current_time()
+            if shape != last_seen:
+                last_seen = shape
+                unchanged_since = trio.current_time()
             if len(layout.nodes) == 1 and layout.recovery is None and layout.system_set != SYSTEM:
                 continue  # a single node has no other machine to spread to
-            is_quiet = trio.current_time() - since >= self._settings.grow_after_seconds
+            is_quiet = trio.current_time() - unchanged_since >= self._settings.grow_after_seconds
             if is_quiet or (layout.system_forced and layout.drives):
                 with suppress(ClusterError):  # no quorum: the next check tries again
                     await self._spread_system_set()
@@ -91,6 +91,7 @@ class ClusterGrowth:
         return isinstance(reply, RowPage) and not reply.rows and reply.next is None
 
     async def _spread_system_set(self) -> None:
+        """On the first reachable node, begins to move the system set if it would then survive more failures."""
         layout = self._agreement.current
         reachable = (entry.node for entry in layout.nodes if self._is_routable(entry.node))
         if next(reachable, None) != self._me:

@@ -84,6 +84,7 @@ class Inventory:
         return {drive: self.stored_bytes(drive) / weight for drive, weight in weights.items()}
 
     def _weight(self, partition: Partition) -> float:
+        """Returns the bytes that one position of a partition would hold with evenly spread objects, but never 0."""
         size = self.object_bytes + 1
         return size / self.layout.code.k / (1 << partition.bits)
 
@@ -137,6 +138,7 @@ class Inventory:
         return DriveEntry(ref.drive, ref.node, capacity, "retiring" if is_leaving else "active")
 
     def _is_resized(self, listed: DriveEntry, size: int) -> bool:
+        """Returns whether a drive's measured `size` can be trusted, and differs enough from its listed capacity."""
         if size > listed.capacity and listed.drive in self._unsure_shares:
             return False
         return abs(size - listed.capacity) > _RESIZED * listed.capacity

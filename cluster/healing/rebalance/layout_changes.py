@@ -121,6 +121,7 @@ def _give_vote(
 
 
 def _drives_of(layout: Layout, target: PositionRef) -> list[DriveRef]:
+    """Returns the present and the previous drives of the positions in the partition of `target`."""
     positions = layout.partition(target.partition).positions
     return [
         ref
@@ -221,7 +222,10 @@ class LayoutChanger:
     async def _rebuild(
         self, layout: Layout, rebuilds: Sequence[Rebuild]
     ) -> list[tuple[Rebuild, set[DriveId]]]:
-        """Continues the sync of positions that one drive got together, and returns those that have enough sources."""
+        """Continues to copy rows for positions that one drive got in the same epoch.
+
+        Returns those that now have the rows of enough sources, each with the sources that were copied completely.
+        """
         drive = self._layout_drives.drive(rebuilds[0].drive)
         key_space = KeySpace.of(rebuilds[0].target.partition)
         since = rebuilds[0].since
@@ -253,7 +257,11 @@ class LayoutChanger:
         rebuilds: Sequence[Rebuild],
         since: int,
     ) -> set[DriveId]:
-        """Like `_sync` for a drive of this node, which stores the progress, so that a restart does not undo it."""
+        """Copies the next pages of rows to a drive of this node, and returns the sources that are copied completely.
+
+        Unlike `_sync`, it stores the progress on the drive, so that a restart does not undo it. `since` is the epoch in
+        which the `rebuilds` began. Raises UnavailableError if the drive is out of service.
+        """
         key = (drive.drive_id, key_space, since)
         hosted = self._own().get(drive.drive_id)
         checkpoints = None if hosted is None else hosted.sync_checkpoints
@@ -282,6 +290,7 @@ class LayoutChanger:
     async def _load_progress(
         self, checkpoints: SyncCheckpoints, key_space: KeySpace, since: int
     ) -> SyncProgress:
+        """Returns the stored progress of the sync that began in the epoch `since`. Raises UnavailableError."""
         with suppress(DriveError), trio.move_on_after(self._settings.round_seconds):
             saved = await checkpoints.load(key_space, since)
             return SyncProgress(since, dict(saved.cursors), set(saved.synced), dict(saved.voted))
@@ -306,12 +315,14 @@ class LayoutChanger:
         """Proposes the next step of the system set's change. Raises ClusterError if the evidence is insufficient."""
         if layout.system_previous:
             evidence = await self._ask_floors(layout, (*layout.system_previous, *layout.system))
+            step = finish_system_change
         else:
             evidence = await self._sync_system_set(layout)
-        step = finish_system_change if layout.system_previous else switch_system_set
-        await self._agreement.propose(self._registers, lambda now: step(now, evidence))
+            step = switch_system_set
+        await self._agreement.propose(self._registers, lambda current: step(current, evidence))
 
     async def _sync_system_set(self, layout: Layout) -> Evidence:
+        """Copies the next pages of system rows to each new system drive, and returns the evidence for the switch."""
         old = layout.system_drives
         synced: dict[DriveId, set[DriveId]] = {}
         for ref in layout.system_next:
@@ -343,6 +354,7 @@ class LayoutChanger:
         epochs: dict[DriveId, int] = {}
 
         async def ask(ref: DriveRef) -> None:
+            # Any request would do. A drive answers it only in its own epoch, and otherwise names that epoch.
             reply = await copier.ask(
                 self._layout_drives.drive(ref), ListMissing(limit=1, epoch=layout.epoch)
             )

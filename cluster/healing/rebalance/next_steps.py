@@ -45,7 +45,11 @@ _MARGIN = 0.02
 def plan_endings(
     layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
 ) -> dict[PositionRef, PositionStep]:
-    """Cancels the handovers that a drive's absence has stalled, or that are in the way of a rebuild or not wanted."""
+    """Returns the steps that cancel handovers which are still copying rows, but should not go on.
+
+    A handover is cancelled if its learner is down and writes may depend on it, if the learner is no longer usable,
+    or if a dead drive of the partition must be rebuilt first.
+    """
     usable = {entry.drive for entry in usable_drives(layout)}
     steps = dict[PositionRef, PositionStep]()
     for target, position in list_moving(layout):
@@ -84,7 +88,10 @@ def plan_rebuilds(
 def _list_heirs(
     position: Position, states: Mapping[DriveId, DriveState], usable: Collection[DriveId]
 ) -> list[DriveRef]:
-    """Returns the drives that may take the position of a dead one now, the best first."""
+    """Returns the drives that may take the position of a dead one now, the best first.
+
+    The *fallback* is the position's previous drive, if that still has the shards. The learner is the planner's choice.
+    """
     fallback = find_fallback(position)
     learner = position.learner
     learners = [learner] if learner is not None and states[learner.drive] in STAGING else []
@@ -108,8 +115,8 @@ def find_movable(
     busy = {position.receiver for _, position in list_moving(layout) if not position.is_settled}
     usable = {entry.drive for entry in usable_drives(layout)}
     free = {drive for drive in usable - busy if states[drive] is DriveState.ACTIVE}
-    steps = SafeSteps(layout)
-    first_choices = Counter[DriveRef]()
+    safe_steps = SafeSteps(layout)
+    first_choices = Counter[DriveRef]()  # in how many partitions each learner comes first so far
     movable: dict[PositionRef, DriveRef] = {}
     for partition in layout.partitions:
         learners = {
@@ -120,9 +127,11 @@ def find_movable(
         if not learners or not is_whole(partition, states) or _awaits_resize(layout, partition):
             continue
         preferred: list[int] = []
-        for equals in steps.rank_moves(partition):
+        for equally_urgent in safe_steps.rank_moves(partition):
             loads = {
-                number: first_choices[learners[number]] for number in equals if number in learners
+                number: first_choices[learners[number]]
+                for number in equally_urgent
+                if number in learners
             }
             preferred += sorted(loads, key=loads.__getitem__)
         if preferred:
@@ -140,7 +149,10 @@ def is_whole(partition: Partition, states: Mapping[DriveId, DriveState]) -> bool
 
 
 def _awaits_resize(layout: Layout, partition: Partition) -> bool:
-    """A resize goes before the moves, because it is quick, and they would hold it up until all shards are copied."""
+    """Returns whether a change of the code has yet to widen or narrow a partition, whose moves then wait.
+
+    A resize goes first because it is quick, whereas a move would hold it up until all shards are copied.
+    """
     change = layout.code_change
     return change is not None and (
         change.step == "narrowing" or len(partition.positions) < change.target.n
@@ -150,7 +162,11 @@ def _awaits_resize(layout: Layout, partition: Partition) -> bool:
 def plan_wave(
     inventory: Inventory, movable: Mapping[PositionRef, DriveRef]
 ) -> dict[PositionRef, PositionStep]:
-    """Begins those of the `movable` handovers whose drives are ready, and whose learners have the space."""
+    """Returns the steps that begin some of the `movable` handovers, at most one in each partition.
+
+    A learner must have the space for all positions that it gets, and must have deleted the rows from an earlier stay in
+    the partition. The partition that holds the system registers cannot move until it is untied from them.
+    """
     layout = inventory.layout
     reports = inventory.reports
     incoming = Counter[DriveId]()
@@ -178,6 +194,8 @@ def plan_wave(
 
 
 def _begin_for(learner: DriveRef) -> PositionStep:
+    """Returns a step that begins a handover, unless a new plan has given the position another learner meanwhile."""
+
     def step(layout: Layout, target: PositionRef) -> Position:
         if position_at(layout, target).learner != learner:
             raise WrongStepError(f"{target} has another successor now")
@@ -189,7 +207,11 @@ def _begin_for(learner: DriveRef) -> PositionStep:
 def plan_system_change(
     layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
 ) -> Callable[[Layout], Layout] | None:
-    """Returns the change that takes the system registers off leaving drives, or unties them from a partition."""
+    """Returns the change that the system set needs before the moves can go on, or None.
+
+    If it has drives of its own, it moves off those that are leaving. In a new store it is *tied* to the drives of one
+    partition instead, and must be untied before that partition can move or change its code.
+    """
     if any(ref.drive in dead for ref in layout.system_next):
         return cancel_system_change  # it would wait for that drive
     if layout.system_next or layout.system_previous:
@@ -199,7 +221,8 @@ def plan_system_change(
         return _move_system_set(layout, avoid, dead) if is_system_set_leaving(layout) else None
     positions = layout.partition(layout.system_set).positions
     is_moving = any(position.learner and position.drive not in avoid for position in positions)
-    if not all(position.voting for position in positions) or not (is_moving or layout.code_change):
+    must_untie = is_moving or layout.code_change is not None
+    if not must_untie or not all(position.voting for position in positions):
         return None
     if len(positions) <= MAX_SYSTEM_DRIVES:
         return list_system_drives
@@ -209,7 +232,11 @@ def plan_system_change(
 def _move_system_set(
     layout: Layout, avoid: Collection[DriveId], dead: Collection[DriveId]
 ) -> Callable[[Layout], Layout] | None:
-    """Returns None while a drive that may only be restarting would make the new system set weaker (I34)."""
+    """Returns the change that moves the system set to the best drives outside `avoid`, or None if it must wait.
+
+    It waits while the new set would survive fewer failures than both the present one and the ideal one, because a drive
+    in `avoid` may only be restarting (I34).
+    """
     size = find_system_size(layout, avoid, must_move=True)
     ideal_size = find_system_size(layout, (), must_move=True)
     if size is None or ideal_size is None:

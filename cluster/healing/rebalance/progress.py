@@ -77,22 +77,16 @@ def measure_moves(before: MoveProgress, inventory: Inventory) -> MoveProgress:
     queues = {
         drive: statuses[drive].missing_shards or 0 for drive in receivers if drive in statuses
     }
-    longest = {
+    longest_queues = {
         drive: max(queues.get(drive, 0), before.longest_queues.get(drive, 0)) for drive in receivers
     }
 
-    def find_done(position: Position) -> float:
-        if position.data_complete:
-            return float(position.since >= since)
-        drive = position.drive
-        is_known = position.voting and longest[drive] and drive in inventory.reports
-        return 1 - queues.get(drive, 0) / longest[drive] if is_known else 0.0
-
-    moved = left = 0.0
+    moved = 0.0
+    left = 0.0
     for partition in layout.partitions:
         size = inventory.position_bytes(partition)
         for position in partition.positions:
-            done = find_done(position)
+            done = _find_done(position, since, inventory, longest_queues)
             moved += size * done
             # A position can be incomplete from one move while the next is already planned.
             moves_left = 0.0 if position.data_complete else 1 - done
@@ -100,7 +94,21 @@ def measure_moves(before: MoveProgress, inventory: Inventory) -> MoveProgress:
                 moves_left += 1
             left += size * moves_left
     obstacle = _find_obstacle(inventory, positions)
-    return MoveProgress(since, round(moved), round(left), 0, obstacle, longest)
+    return MoveProgress(since, round(moved), round(left), 0, obstacle, longest_queues)
+
+
+def _find_done(
+    position: Position, since: int, inventory: Inventory, longest_queues: Mapping[DriveId, int]
+) -> float:
+    """Returns the fraction of a position that has reached its drive in the moves that began in the epoch `since`."""
+    if position.data_complete:
+        return 1.0 if position.since >= since else 0.0
+    drive = position.drive
+    if not position.voting or not longest_queues[drive] or drive not in inventory.reports:
+        return 0.0
+    status = inventory.statuses.get(drive)
+    queued = 0 if status is None else status.missing_shards or 0
+    return 1 - queued / longest_queues[drive]
 
 
 def measure_recoding(before: RecodingProgress, inventory: Inventory) -> RecodingProgress:
@@ -118,17 +126,24 @@ def measure_recoding(before: RecodingProgress, inventory: Inventory) -> Recoding
 
 
 def _find_obstacle(inventory: Inventory, positions: Collection[Position]) -> Obstacle:
+    """Returns why the moves stand still: because "drives" are down, or for lack of "space". It is "" if they do not.
+
+    If moves have begun, their receiving drives decide. Otherwise it depends on why the next wave cannot begin.
+    """
     receivers = {position.receiver for position in positions if not position.is_settled}
     if receivers and all(inventory.state_of(drive) in FULL for drive in receivers):
         return "space"
     if receivers:
         return "drives" if receivers.isdisjoint(inventory.reports) else ""
     states = {ref.drive: inventory.state_of(ref.drive) for ref in inventory.refs}
-    if not (movable := find_movable(inventory.layout, states)):
+    movable = find_movable(inventory.layout, states)
+    if not movable:
         return "drives" if SafeSteps(inventory.layout).can_move() else ""
     is_cleaning = any(report.stale or report.has_old_tags for report in inventory.reports.values())
     is_tied = inventory.layout.system_set in {target.partition for target in movable}
-    return "" if is_cleaning or is_tied or plan_wave(inventory, movable) else "space"
+    if is_cleaning or is_tied:
+        return ""  # both end by themselves
+    return "" if plan_wave(inventory, movable) else "space"
 
 
 class _Rate:
@@ -145,8 +160,10 @@ class _Rate:
         self._samples.append((trio.current_time(), done_bytes))
         first_time, first_bytes = self._samples[0]
         time, done = self._samples[-1]
-        if len(self._samples) > _STALLED_SAMPLES and self._samples[-_STALLED_SAMPLES][1] >= done:
-            return 0
+        if len(self._samples) > _STALLED_SAMPLES:
+            _, done_a_minute_ago = self._samples[-_STALLED_SAMPLES]
+            if done_a_minute_ago >= done:
+                return 0
         seconds = time - first_time
         return max(0, round((done - first_bytes) / seconds)) if seconds >= _RATE_SECONDS else 0
 
@@ -176,8 +193,11 @@ class MoveRecorder:
                 await self._record()
 
     async def _record(self) -> None:
-        last = self._last = self._last or await self._document.read()
-        now = MoveProgress()
+        """Measures the moves and the recoding, and writes the document if it has changed. Raises ClusterError."""
+        if self._last is None:
+            self._last = await self._document.read()
+        last = self._last
+        progress = MoveProgress()
         recoding = RecodingProgress()
         layout = self._registers.layout()
         if layout.has_moves or layout.code_change is not None:
@@ -185,19 +205,22 @@ class MoveRecorder:
             if inventory.layout is not layout or layout is not self._registers.layout():
                 return  # the drives have refused to report under the old epoch
             if layout.has_moves:
-                now = await self._runtime.offload(partial(measure_moves, last, inventory))
+                progress = await self._runtime.offload(partial(measure_moves, last, inventory))
             if layout.code_change is not None and layout.code_change.step != "widening":
                 recoding = measure_recoding(last.recoding, inventory)
         is_running = not self._rebalancer.is_paused
-        moved = now.moved_bytes if is_running and now.since and not now.obstacle else None
-        recoded = (
-            recoding.total_bytes - recoding.left_bytes if is_running and recoding.since else None
-        )
-        now = replace(
-            now,
+        # None tells a rate that its work stands still.
+        moved = None
+        if is_running and progress.since and not progress.obstacle:
+            moved = progress.moved_bytes
+        recoded = None
+        if is_running and recoding.since:
+            recoded = recoding.total_bytes - recoding.left_bytes
+        progress = replace(
+            progress,
             bytes_per_second=self._moving.note(moved),
             refusal=self._rebalancer.refusal,
             recoding=replace(recoding, bytes_per_second=self._recoding.note(recoded)),
         )
-        if now != last:
-            self._last = await self._document.update(lambda _: now)
+        if progress != last:
+            self._last = await self._document.update(lambda _: progress)

@@ -7,10 +7,12 @@ race for the same compare-and-set.
 """
 
 import math
-from collections.abc import Callable, Collection, Hashable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
+from typing import NamedTuple
 
+import attrs
 import msgspec
 import trio
 from msgspec.structs import replace
@@ -39,7 +41,7 @@ from cluster.healing.rebalance.removal import find_shortage, would_shrink
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
 from cluster.layout.members import DriveEntry
-from cluster.layout.partitions import Code, DriveRef
+from cluster.layout.partitions import Code, CodeChange, DriveRef
 from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.agreement import LayoutAgreement
@@ -56,7 +58,7 @@ from cluster.topology.changes.positions import (
 )
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.layout_drives import LayoutDrives
-from cluster.topology.planner.model import ShortageError
+from cluster.topology.planner.model import Disk, ShortageError
 from cluster.topology.planning import disks_of, plan_assignment, with_plan
 
 _CHECK_SECONDS = 2.0
@@ -76,8 +78,48 @@ class RebuildRefused(msgspec.Struct, frozen=True):
     reason: str
 
 
+class _PlanInputs(NamedTuple):
+    """The circumstances in which the planner has run. It takes seconds, so it runs again only when they change."""
+
+    disks: tuple[Disk, ...]
+    code_change: CodeChange | None
+    has_moves: bool  # so that the planner runs once more when all moves have ended
+    # The epoch of a layout whose plan cannot be carried out, or else 0. Each such layout gets one attempt.
+    stuck_epoch: int
+
+
+@attrs.define
+class _NewDrives:
+    """The drives that nodes have reported and that wait to be listed. Times are those of Trio's clock."""
+
+    _refs: frozenset[DriveRef] = frozenset()
+    unchanged_since: float = 0.0
+    # The new drives that were left to an operator, and the drives that the layout listed at that time.
+    _held: tuple[frozenset[DriveRef], tuple[DriveEntry, ...]] | None = None
+
+    def update(self, refs: Collection[DriveRef], now: float) -> None:
+        """Records which drives are waiting now."""
+        if frozenset(refs) != self._refs:
+            self._refs = frozenset(refs)
+            self.unchanged_since = now
+
+    def hold(self, layout: Layout) -> None:
+        """Leaves the drives to an operator, until they or the layout's list of drives change."""
+        self._held = (self._refs, layout.drives)
+
+    def is_held(self, layout: Layout) -> bool:
+        """Returns whether the last call of `hold` still applies."""
+        return bool(self._refs) and self._held == (self._refs, layout.drives)
+
+
 class Rebalancer:
-    """Acts on this node while `run` is running and the node is the first that is reachable."""
+    """Makes the automatic changes of the layout, while `run` is running and this node is the first that is reachable.
+
+    The methods use these terms for drives. One is *down* if it does not answer now, and *overdue* if it has been down
+    for so long that it should be marked as failed. It is *dropped* if its node has removed it for good, and *dead* if
+    its positions are to be rebuilt from the other drives. A node is *replaced* if it is absent, and its successor is
+    ready.
+    """
 
     def __init__(
         self,
@@ -102,13 +144,13 @@ class Rebalancer:
         self._switch = switch
         self._absences = Absences()
         self._idle = trio.CancelScope()
-        self._new: tuple[set[DriveRef], float] = set(), 0.0  # unlisted drives, and since when
-        # The new drives that wait for an operator, with the drives that were listed then.
-        self._held: tuple[set[DriveRef], tuple[DriveEntry, ...]] = set(), ()
-        self._measured_at = self._refused_at = -math.inf
+        self._new_drives = _NewDrives()
+        self._measured_at = -math.inf
+        # The last finding that overdue drives cannot be replaced, its time, and the drives that were listed then.
         self._refusal: RebuildRefused | None = None
+        self._refused_at = -math.inf
         self._refused_with: tuple[DriveEntry, ...] = ()
-        self._planned_for: Hashable = None
+        self._planned_for: _PlanInputs | None = None
         self._code = CodeChanger(self._ask_drives, runtime, settings)
 
     async def run(self) -> None:
@@ -146,11 +188,7 @@ class Rebalancer:
         if self._refusal is not None:
             ids = ", ".join(drive.hex()[:8] for drive in self._refusal.drives)
             return f"the data of these drives cannot be rebuilt on the others: {ids}. {self._refusal.reason}"
-        return _HELD if self._is_held else ""
-
-    @property
-    def _is_held(self) -> bool:
-        return bool(self._new[0]) and self._held == (self._new[0], self._agreement.current.drives)
+        return _HELD if self._new_drives.is_held(self._agreement.current) else ""
 
     def known_drives(self) -> list[DriveRef]:
         """Returns the drives of the layout, followed by those that nodes have reported and it does not list yet."""
@@ -183,13 +221,19 @@ class Rebalancer:
         )
 
     async def _step(self, layout: Layout) -> None:
-        """Makes at most one change, so that each decision is based on the current layout."""
+        """Tries each kind of change in the order of urgency, and stops when the layout has changed.
+
+        Each decision is therefore based on the current layout. Every node tracks the absences, so that it can take
+        over.
+        """
         states = {ref.drive: self._drives.drive(ref).state for ref in self.known_drives()}
         down = {drive for drive, state in states.items() if state not in ANSWERING}
+        # A drive whose index is being moved is down on purpose.
         failing = {drive for drive in down if states[drive] is not DriveState.MOVING}
         absences = self._absences.update(layout, failing, trio.current_time())
         if not self.is_acting:
-            self._planned_for = self._refusal = None
+            self._planned_for = None
+            self._refusal = None
             return
         replaced = find_replaced(layout, self._list_absent(layout), down)
         dead = find_dead(layout, absences, self._drives.find_dropped(), replaced)
@@ -209,53 +253,72 @@ class Rebalancer:
                 return
 
     def _list_absent(self, layout: Layout) -> list[NodeId]:
+        """Returns the members that are not reachable."""
         return [node for node in layout.members if not self._is_routable(node)]
 
     async def _remove_replaced(self, layout: Layout, replaced: Collection[NodeId]) -> None:
+        """Removes the first of the replaced nodes that holds no data any more."""
         if unused := [node for node in replaced if not is_in_use(layout, node)]:
             await self._propose_after(layout, remove_node(layout, unused[0]))
 
     # -- the list of drives
 
     async def _update_list(self, layout: Layout) -> None:
-        """Lists new drives once no more have come for a while, because nodes and drives are often added together.
+        """Brings the layout's list of drives up to date: adds new drives, corrects sizes, and retires dropped drives.
 
-        Unless a drive is leaving, new drives wait for an operator if the code has no parity, or if using them would
-        greatly reduce the usable space. This also measures the listed drives periodically, and retires those that
-        their nodes have dropped.
+        All of this needs a measurement of the drives. That takes seconds, so it is made only if there is a drive to add
+        or to retire, or if the last one is old.
         """
         now = trio.current_time()
-        unlisted = {ref for ref in self.known_drives() if ref.drive not in layout.entries}
-        # These drives are listed without delay, because they are to replace a node or already hold positions.
-        urgent = {ref for ref in unlisted if ref.node in layout.successors.values()}
-        urgent.update(layout.all_drives())
-        is_leaving = len(usable_drives(layout)) < len(layout.drives)
-        # Without parity, each further drive makes a loss more likely, so the operator decides about it.
-        if not is_leaving and not layout.target_code.m:
-            unlisted &= urgent
-        ready = unlisted & urgent if self._must_wait(unlisted, now) else unlisted
-        has_dropped = self._has_dropped_drives(layout)
-        if not ready and not has_dropped and now < self._measured_at + _MEASURE_SECONDS:
+        urgent, optional = self._find_drives_to_list(layout, now)
+        is_measurement_due = now >= self._measured_at + _MEASURE_SECONDS
+        if not (urgent or optional or self._has_dropped_drives(layout) or is_measurement_due):
             return
         await probe_retired_drives(layout, self._drives)
         inventory = await self.take_inventory()
         self._measured_at = now
         entries = inventory.entries()
-        optional = [entry for entry in entries if entry.ref in ready - urgent]
-        check = partial(would_shrink, inventory, optional)
-        if optional and not is_leaving and await self._runtime.offload(check):
-            self._held = (self._new[0], layout.drives)
-            ready &= urgent
+        optional_entries = [entry for entry in entries if entry.ref in optional]
+        if await self._needs_consent(layout, inventory, optional_entries):
+            self._new_drives.hold(layout)
+            optional = set()
+        added = urgent | optional
         await self._list(
-            [entry for entry in entries if entry.ref in ready or entry.drive in layout.entries]
+            [entry for entry in entries if entry.ref in added or entry.drive in layout.entries]
         )
 
-    def _must_wait(self, unlisted: set[DriveRef], now: float) -> bool:
-        """Takes note of the unlisted drives, and returns whether they wait for further ones or for an operator."""
-        if unlisted != self._new[0]:
-            self._new = set(unlisted), now
-        _, unchanged_since = self._new
-        return self._is_held or now < unchanged_since + self._settings.grow_after_seconds
+    def _find_drives_to_list(
+        self, layout: Layout, now: float
+    ) -> tuple[set[DriveRef], set[DriveRef]]:
+        """Returns the unlisted drives that must be listed now, and the optional ones that may be.
+
+        A drive must be listed if it already holds data, or if its node replaces another one. The others wait until no
+        more have come for a while, because nodes and drives are often added together.
+        """
+        unlisted = {ref for ref in self.known_drives() if ref.drive not in layout.entries}
+        in_use = set(layout.all_drives())
+        successors = layout.successors.values()
+        urgent = {ref for ref in unlisted if ref in in_use or ref.node in successors}
+        optional = unlisted - urgent
+        # Without parity, each further drive makes a loss more likely, so the operator decides about it.
+        if layout.target_code.m == 0 and not _has_leaving_drives(layout):
+            optional = set()
+        self._new_drives.update(urgent | optional, now)
+        may_get_more = now < self._new_drives.unchanged_since + self._settings.grow_after_seconds
+        if may_get_more or self._new_drives.is_held(layout):
+            optional = set()
+        return urgent, optional
+
+    async def _needs_consent(
+        self, layout: Layout, inventory: Inventory, new: Collection[DriveEntry]
+    ) -> bool:
+        """Returns whether new drives must wait for an operator, because they would greatly reduce the usable space.
+
+        They never wait while another drive is leaving, because they may be needed in its place.
+        """
+        if not new or _has_leaving_drives(layout):
+            return False
+        return await self._runtime.offload(partial(would_shrink, inventory, new))
 
     def _has_dropped_drives(self, layout: Layout) -> bool:
         """Returns whether a drive that its node has dropped must yet be marked as retiring, or can leave the list."""
@@ -265,6 +328,7 @@ class Rebalancer:
         )
 
     async def _list(self, entries: Collection[DriveEntry]) -> None:
+        """Proposes a layout that lists these drives with these sizes and retires the dropped ones, unless it is so."""
         change = partial(list_drives, entries=entries, dropped=self._drives.find_dropped())
         with suppress(WrongStepError):
             change(self._agreement.current)  # it raises if there is nothing to propose
@@ -277,14 +341,18 @@ class Rebalancer:
         down: Collection[DriveId],
         replaced: Collection[NodeId],
     ) -> None:
-        """Takes back the failed drives that respond, and marks overdue ones as failed if others can replace them."""
+        """Takes back the failed drives that respond, or else marks overdue ones as failed if others can replace them.
+
+        `absences` has the seconds for which each drive has been down. The drives of a node in maintenance are spared.
+        """
         given_up = layout.given_up
         failed = (
             entry.drive
             for entry in layout.drives
             if entry.state == "failed" and entry.node not in layout.excluded
         )
-        if returned := [drive for drive in failed if drive not in down and drive not in given_up]:
+        returned = [drive for drive in failed if drive not in down and drive not in given_up]
+        if returned:
             await self._agreement.propose(
                 self._registers, partial(set_drive_state, drives=returned, state="active")
             )
@@ -310,10 +378,15 @@ class Rebalancer:
         return is_recent and layout.drives == self._refused_with
 
     async def _mark_failed(self, layout: Layout, overdue: tuple[DriveId, ...]) -> None:
-        """Marks all overdue drives as failed if the others can replace them, or else the first that they can."""
+        """Marks all overdue drives as failed if the others can replace them, or else the first one that they can.
+
+        If they cannot replace all, the reason is kept for `refusal`, and emitted unless it is the same as before.
+        """
         inventory = await self.take_inventory()
-        singles = [(drive,) for drive in overdue[:_TRIED_ALONE]]
-        for drives in dict.fromkeys([overdue, *singles]):
+        candidates = [overdue]
+        if len(overdue) > 1:
+            candidates += [(drive,) for drive in overdue[:_TRIED_ALONE]]
+        for drives in candidates:
             shortage = await self._runtime.offload(partial(find_shortage, inventory, drives))
             if shortage is None:
                 await self._agreement.propose(
@@ -331,37 +404,35 @@ class Rebalancer:
     # -- moves
 
     async def _plan(self, layout: Layout) -> None:
-        """Runs the planner if the disks have changed, a planned move cannot be made, or all moves have ended."""
-        disks = disks_of(layout)
-        positions = [
-            position for partition in layout.representatives for position in partition.positions
-        ]
-        if any(position.drive not in layout.entries for position in positions):
-            return  # they are listed first
+        """Runs the planner if its inputs have changed, and proposes a layout that names the planned moves."""
+        if any(position.drive not in layout.entries for position in layout.distinct_positions):
+            return  # the planner needs the size of every drive, so `_update_list` goes first
+        disks = tuple(disks_of(layout))
         usable = {disk.id for disk in disks}
-        is_stranded = any(
-            position.drive not in usable and position.learner is None for position in positions
+        is_stuck = _has_stranded_position(layout, usable) or _has_impossible_move(layout, usable)
+        inputs = _PlanInputs(
+            disks, layout.code_change, layout.has_moves, stuck_epoch=layout.epoch if is_stuck else 0
         )
-        needs_plan = is_stranded or _has_impossible_move(layout, usable)
-        given = tuple(disks), layout.code_change
-        # Planning is expensive, so it is repeated only if this key differs from that of the last plan. While a plan is
-        # needed, the key includes the epoch, so that a failed attempt is repeated once for each new layout.
-        situation = given, not layout.has_moves, layout.epoch if needs_plan else 0
-        if situation == self._planned_for:
+        if inputs == self._planned_for:
             return
         try:
             assignment = await self._runtime.offload(partial(plan_assignment, layout))
             planned = with_plan(layout, assignment)
-        except (ShortageError, WrongStepError):
-            self._planned_for = situation
+        except (ShortageError, WrongStepError):  # there are too few drives, or nothing to change
+            self._planned_for = inputs
             return
         await self._propose_after(layout, planned)
-        # This is the key of a layout with moves, so the planner runs again when they have ended.
-        self._planned_for = given, False, 0
+        # These are the inputs of the layout that was just proposed, which needs no further plan.
+        self._planned_for = inputs._replace(has_moves=True, stuck_epoch=0)
 
     async def _end_handovers(
         self, layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
     ) -> None:
+        """Cancels the handovers that cannot go on, and finishes those whose reads already use the new drive.
+
+        To finish one, the layout must record a bound on the ballots that the old drive has promised. So the drives of
+        these partitions are asked for their floors.
+        """
         steps = plan_endings(layout, states, dead)
         switched = [
             target for target, position in list_moving(layout) if position.handover == "switched"
@@ -380,6 +451,11 @@ class Rebalancer:
     async def _begin_moves(
         self, layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
     ) -> None:
+        """Begins the most urgent kind of move that is possible.
+
+        Rebuilding the positions of dead drives comes first, then moving the system set, and then the next wave of
+        handovers. Only the last of these waits while background work is paused.
+        """
         if steps := plan_rebuilds(layout, states, dead):
             await self._take_steps(steps)
             return
@@ -391,14 +467,16 @@ class Rebalancer:
             return
         if movable := await self._runtime.offload(partial(find_movable, layout, states)):
             inventory = await self.take_inventory()
-            if inventory.layout is layout:
+            if inventory.layout is layout:  # it may have changed during the measurement
                 await self._take_steps(plan_wave(inventory, movable))
 
     async def _take_steps(self, steps: Mapping[PositionRef, PositionStep]) -> None:
+        """Proposes one epoch in which these positions take their steps, if there are any."""
         if steps:
             await self._agreement.propose(self._registers, partial(change_positions, steps=steps))
 
     async def _propose_after(self, layout: Layout, changed: Layout | None) -> None:
+        """Proposes `changed` unless it is None. Raises WrongStepError if `layout`, its basis, is no longer current."""
         if changed is not None:
             await self._agreement.propose(self._registers, partial(_only_after, layout, changed))
 
@@ -407,6 +485,7 @@ class Rebalancer:
     async def _end_resizes(
         self, layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
     ) -> None:
+        """Proposes the next step of the partitions that are gaining or losing positions for a change of the code."""
         if layout.code_change is not None:
             gone = self._drives.find_dropped()
             await self._propose_after(
@@ -414,16 +493,35 @@ class Rebalancer:
             )
 
     async def _change_code(self, layout: Layout, states: Mapping[DriveId, DriveState]) -> None:
+        """Proposes the next step of a change of the code, if one is in progress and can go on."""
         changed = await self._code.advance(layout, states, is_paused=self.is_paused)
         await self._propose_after(layout, changed)
 
     async def _ask_drives(self, layout: Layout) -> Mapping[DriveId, HoldingsReport]:
+        """Returns the reports of all known drives that respond in this layout's epoch."""
         drives = (self._drives.drive(ref) for ref in self.known_drives())
         return await ask_holdings(self._registers, drives, layout.epoch)
 
 
+def _has_leaving_drives(layout: Layout) -> bool:
+    """Returns whether a listed drive has failed or is being retired, by itself or with its node."""
+    return len(usable_drives(layout)) < len(layout.drives)
+
+
+def _has_stranded_position(layout: Layout, usable: Collection[bytes]) -> bool:
+    """Returns whether a position is on a drive that is not usable, and no move is planned for it."""
+    return any(
+        position.drive not in usable and position.learner is None
+        for position in layout.distinct_positions
+    )
+
+
 def _has_impossible_move(layout: Layout, usable: Collection[bytes]) -> bool:
-    """Returns whether a learner is not usable any more, or holds another position of its partition and stays there."""
+    """Returns whether a move is planned, and has not begun, to a drive that cannot take the position.
+
+    That drive, the learner, is either not usable any more, or holds another position of the partition that it is not
+    handing over.
+    """
     for partition in layout.representatives:
         staying = [position for position in partition.positions if position.handover != "copying"]
         staying_drives = {position.drive for position in staying}
@@ -433,7 +531,8 @@ def _has_impossible_move(layout: Layout, usable: Collection[bytes]) -> bool:
     return False
 
 
-def _only_after(base: Layout, changed: Layout, now: Layout) -> Layout:
-    if now.epoch != base.epoch:
+def _only_after(base: Layout, changed: Layout, current: Layout) -> Layout:
+    """Returns `changed`, which was derived from `base`. Raises WrongStepError if `current` is a later layout."""
+    if current.epoch != base.epoch:
         raise WrongStepError("the layout has changed while it was being planned")
     return changed
