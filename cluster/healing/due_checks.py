@@ -21,19 +21,20 @@ class DueBody:
     """The due checks of several drives for one body. `check` is the highest-ranked one, with all their positions."""
 
     check: ReferenceCheck
-    found: list[tuple[ReferenceChecks, DueCheck]] = attrs.field(factory=list)
+    # Each drive's own check, with the drive's queue, to which the verdict must be passed.
+    by_drive: list[tuple[ReferenceChecks, DueCheck]] = attrs.field(factory=list)
 
-    def add(self, keeper: ReferenceChecks, due: DueCheck) -> None:
+    def add(self, queue: ReferenceChecks, due: DueCheck) -> None:
         """Adds the check of one drive."""
-        self.found.append((keeper, due))
+        self.by_drive.append((queue, due))
         best = max(self.check, due.check, key=lambda check: check.rank)
         positions = self.check.positions | due.check.positions
         self.check = msgspec.structs.replace(best, positions=positions)
 
     def finish_shared(self, verdict: BodyVerdict, again_ms: int = 0) -> None:
         """Passes the verdict on a reference to a shared body to each drive."""
-        for keeper, due in self.found:
-            keeper.finish_shared(due, verdict, again_ms)
+        for queue, due in self.by_drive:
+            queue.finish_shared(due, verdict, again_ms)
 
 
 async def read_due_checks(
@@ -41,7 +42,7 @@ async def read_due_checks(
 ) -> tuple[list[DueBody], bool]:
     """Reads a page of due checks from each drive. Returns them grouped by body, and whether there may be more."""
     bodies: dict[bytes, DueBody] = {}
-    more = False
+    has_more = False
     for drive in drives:
         if drive.reference_checks is None:
             continue
@@ -52,5 +53,5 @@ async def read_due_checks(
         for due in page:
             body = bodies.setdefault(due.check.data_id, DueBody(due.check))
             body.add(drive.reference_checks, due)
-        more = more or len(page) == CHECKS_AT_A_TIME
-    return list(bodies.values()), more
+        has_more = has_more or len(page) == CHECKS_AT_A_TIME
+    return list(bodies.values()), has_more

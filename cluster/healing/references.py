@@ -32,10 +32,11 @@ async def read_parts(
     parts = await _own_parts(registers, ref, state)
     if state.spilled is None or _has_all(parts, wanted):
         return parts
-    # A version is usually committed soon after its data id was generated, so the search starts at that time.
-    soon = max(map(data_id_hlc, wanted)) + _LONG_PUT_MS
+    # Spill registers hold a key's older versions, the newest first. A version is usually committed soon after its data
+    # id was generated, so the search starts at that time, and turns to the newer versions only afterwards.
+    likely_until_ms = max(map(data_id_hlc, wanted)) + _LONG_PUT_MS
     first, stop = spills_from(ref.row)
-    middle, _ = spills_from(ref.row, Ballot(min(soon, MAX_HLC), 0, 0).pack())
+    middle, _ = spills_from(ref.row, Ballot(min(likely_until_ms, MAX_HLC), 0, 0).pack())
     for low, high in ((middle, stop), (first, middle)):
         cursor: RowKey | None = low
         while cursor is not None and not _has_all(parts, wanted):
@@ -45,7 +46,10 @@ async def read_parts(
                 if row.state is not None:
                     spill = RegisterRef(row.row, ref.bucket_epoch)
                     parts += await _own_parts(registers, spill, row.state)
-    if not _has_all(parts, wanted) and (await registers.read(ref)).state.spilled != state.spilled:
+    if _has_all(parts, wanted):
+        return parts
+    # The absence of an id proves nothing if a version has moved between the registers meanwhile.
+    if (await registers.read(ref)).state.spilled != state.spilled:
         raise UnavailableError("versions of the key moved during the search")
     return parts
 
@@ -55,6 +59,7 @@ def _has_all(parts: Collection[Part], wanted: Collection[DataId]) -> bool:
 
 
 async def _own_parts(registers: RegisterClient, ref: RegisterRef, state: KeyState) -> list[Part]:
+    """Returns the parts of the versions in one register, including those in separate part lists."""
     parts = [part for version in state.versions for part in version.parts]
     for version in state.versions:
         if version.body is not None and version.body.count:
@@ -123,11 +128,15 @@ async def decide_bodies(
             verdicts = await decide(chosen)
     except StaleBucketError:  # background work gets this only for deleted buckets
         return [BodyVerdict.COLLECT] * len(checks)
+    # A body that is still undecided after the rewrite is checked again later.
     return [BodyVerdict.LATER if verdict is BodyVerdict.FENCE else verdict for verdict in verdicts]
 
 
 def _may_be_a_copy(check: ReferenceCheck, verdict: BodyVerdict) -> bool:
-    """Returns whether a body would be collected only for its age. A move or a restore may still have proposed it."""
+    """Returns whether a body would be collected only because it is too old to be committed by its PUT.
+
+    A move or a restore may still have proposed such a body in a spill register.
+    """
     is_known = check.seen or check.dead or bool(check.upload)
     return verdict is BodyVerdict.COLLECT and not is_known
 

@@ -96,7 +96,11 @@ class Copier(msgspec.Struct, frozen=True):
     async def missing_rows(
         self, drive: Drive, limit: int, *, only_corrupt: bool = False
     ) -> MissingRows | None:
-        """Returns a drive's missing rows and the version that an Install needs, or None if it does not respond."""
+        """Returns up to `limit` of the rows that a drive knows it lacks, or None if it does not respond.
+
+        The reply also has the drive's *version*, which changes whenever the drive purges rows. An Install must carry
+        it, so that it cannot bring a purged row back. Callers that need only the version pass a limit of 0.
+        """
         start, stop = span_of(self.key_space)
         request = ListMissing(
             limit=limit,
@@ -112,14 +116,17 @@ class Copier(msgspec.Struct, frozen=True):
     async def install(self, target: Drive, message: Install) -> bool:
         """Installs a state on a drive. Raises ClusterError.
 
+        If the drive asks for the state's body rows, they are read from the others and the message is sent again.
         Returns True if the drive now holds this state or a newer one, or does not need the row.
         """
         reply = await self.ask(target, message)
         if isinstance(reply, NeedBodies):
-            bodies = await self._bodies(message.row, message.state, message.bodies)
+            bodies = await self._read_body_rows(message.row, message.state, message.bodies)
             if bodies is None and (lost := await self._find_lost_inline(message)):
                 message = replace(message, lost=lost)
-                bodies = await self._bodies(message.row, message.state, message.bodies, lost)
+                bodies = await self._read_body_rows(
+                    message.row, message.state, message.bodies, lost
+                )
             if bodies is None:
                 return False
             reply = await self.ask(target, replace(message, bodies=bodies))
@@ -166,7 +173,10 @@ class Copier(msgspec.Struct, frozen=True):
         return is_needed and self.epoch == members.epoch
 
     async def _find_lost_inline(self, message: Install) -> tuple[BodyId, ...]:
-        """Returns the value of `Install.lost`. A part list is never left out, because its shards would not move."""
+        """Returns the inline data of a state that no drive has any more, which an Install may leave out.
+
+        A part list is never left out, because its shards would not move.
+        """
         bodies = [version.body for version in message.state.versions if version.body]
         inline = [body for body in bodies if not body.count]
         return tuple([body.id for body in inline if await self.is_body_lost(message.row, body)])
@@ -257,7 +267,7 @@ class Copier(msgspec.Struct, frozen=True):
         epoch = self.epoch
         ref = healing_ref(row)
         register = await self.registers.confirm(ref, rewrite=True)
-        bodies = await self._bodies(row, register.state, {})
+        bodies = await self._read_body_rows(row, register.state, {})
         if bodies is None or self.epoch != epoch:
             return False  # an ACCEPT belongs to the epoch of its PREPARE
         again = Accept(
@@ -280,14 +290,17 @@ class Copier(msgspec.Struct, frozen=True):
             )
         return isinstance(reply, Accepted)
 
-    async def _bodies(
+    async def _read_body_rows(
         self,
         row: RowKey,
         state: KeyState,
         have: Mapping[BodyId, bytes],
         without: Sequence[BodyId] = (),
     ) -> Mapping[BodyId, bytes] | None:
-        """Returns all body rows of a state, or None if one cannot be read."""
+        """Returns the body rows of a state, which hold its inline data and part lists, or None if one cannot be read.
+
+        Those in `have` are not read again, and those in `without` are left out.
+        """
         ref = healing_ref(row)
         bodies = dict(have)
         for version in state.versions:
@@ -305,7 +318,10 @@ class Copier(msgspec.Struct, frozen=True):
 
 
 def make_install(row: SyncRow, version: int, epoch: int) -> Install | None:
-    """Builds an Install from a row of a page. Returns None if the row is corrupt or cannot be decoded."""
+    """Builds an Install from a row of a page. Returns None if the row is corrupt or cannot be decoded.
+
+    `version` is that of the target drive from before the page was read (see `Copier.missing_rows`).
+    """
     if row.ballot is None:
         return None
     try:

@@ -101,6 +101,7 @@ class Healing:
         self._layout_drives = layout_drives
         self._scans: dict[tuple[DriveId, KeySpace], AntiEntropyScan] = {}
         self._hint_cursors: dict[tuple[DriveId, KeySpace], dict[DriveId, RowKey]] = {}
+        # For each group of drives, the deleted buckets whose fences wait to be dropped.
         self._vanished: dict[frozenset[DriveRef], VanishedBuckets] = {}
         self._rounds = 0  # of hinted handoff
 
@@ -145,7 +146,7 @@ class Healing:
             if changer.copied_pages > pages:
                 pause = self._delay_since(begun)
             elif waiting.cancelled_caught and self._agreement.current is layout:
-                pause *= 2
+                pause *= 2  # nothing has happened, either during the wait or in the step
             else:
                 pause = _SOON_SECONDS
             pause = min(pause, longest)
@@ -166,6 +167,7 @@ class Healing:
             pause = seconds if wanted is None else min(seconds, max(wanted, delay))
 
     def _delay_since(self, begun: float) -> float:
+        """Returns the seconds that the throttle wants to pass after work that has run from `begun` until now."""
         worked = trio.current_time() - begun
         return max(self._throttle.delay(Priority.REBALANCE, worked), _MIN_DELAY_SECONDS)
 
@@ -177,7 +179,10 @@ class Healing:
             self._emit(LayoutInDoubt(str(error)))
 
     async def _fill_missing_rows(self) -> float | None:
-        """Copies missed rows to this node's drives, concurrently so that their requests to a node share one RPC."""
+        """Copies missed rows to this node's drives, concurrently so that their requests to a node share one RPC.
+
+        Returns 0 if another round should follow at once, and None if the usual interval will do.
+        """
         has_more = False
 
         async def work(target: tuple[KeySpace, Drive]) -> None:
@@ -189,7 +194,8 @@ class Healing:
             holders = [*self._choose_peers(copier, drive, cursors), drive]
             hints = await deliver_hints(copier, drive, holders, cursors)
             rows = await fill_missing_rows(copier, drive)
-            has_more |= rows.brought > 0 or 2 * hints.dropped > self._settings.rows
+            has_many_hints = 2 * hints.dropped > self._settings.rows  # more than half a page
+            has_more |= rows.brought > 0 or has_many_hints
 
         voting = [
             (key_space, drive)
@@ -203,7 +209,7 @@ class Healing:
         return 0.0 if has_more else None
 
     async def _refill_lost_ranges(self) -> float | None:
-        """Advances each range of rows that a drive of this node has lost."""
+        """Refills a page of each range of rows that a drive of this node has lost. Returns 0 if any has advanced."""
         has_advanced = False
         for drive in [hosted.lost_rows for hosted in self._own().values() if hosted.lost_rows]:
             for lost in drive.losses().ranges:
@@ -219,7 +225,10 @@ class Healing:
         return all(drive.drive_id in own and own[drive.drive_id].is_in_sync for drive in members)
 
     async def _scan_rows(self) -> float | None:
-        """Continues the anti-entropy scan of each drive. The first drive of a partition purges its tombstones."""
+        """Continues the anti-entropy scan of each drive, and returns the seconds until the next page of any is due.
+
+        The first reachable drive of a partition *leads* it, which means that it purges the tombstones.
+        """
         pauses = []
         for key_space, drive in self._held_key_spaces():
             if drive.state not in VOTING:
@@ -235,7 +244,7 @@ class Healing:
             leads = {
                 partition
                 for partition in copier.partitions_of(drive.drive_id)
-                if self._first_of(voters_of(layout, partition).refs) == drive.drive_id
+                if self._first_reachable(voters_of(layout, partition).refs) == drive.drive_id
             }
             after_ms = self._settings.purge_after_ms
             may_sleep = self._may_sleep()
@@ -254,7 +263,7 @@ class Healing:
         for key_space, drive in self._held_key_spaces():
             if key_space is KeySpace.OBJECTS and drive.state in VOTING:
                 copier = Copier(self._registers, key_space, self._settings)
-                await copy_fences(copier, drive, self._peers(copier, drive))
+                await copy_fences(copier, drive, self._voting_peers(copier, drive))
                 fences_by_drive.append((copier, drive, await fences_of_live_buckets(copier, drive)))
         if self._agreement.current.is_gc_paused:
             return
@@ -274,44 +283,46 @@ class Healing:
         earlier = self._vanished
         self._vanished = {}
         for refs in group_drives(layout):
-            if self._first_of(refs) not in self._own():
-                continue
+            if self._first_reachable(refs) not in self._own():
+                continue  # another node serves this group
             group = frozenset(refs)
             drives = [self._layout_drives.drive(ref) for ref in refs]
             vanished_now = await find_vanished_buckets(copier, layout, drives)
             before = earlier.get(group, VanishedBuckets())
+            # These buckets have been without data since the earlier call, whose ceiling they keep.
             vanished = replace(before, buckets=before.buckets & vanished_now.buckets)
+            droppable_after_ms = vanished.ceiling_ms + self._settings.purge_after_ms
             if not vanished.buckets:
                 self._vanished[group] = vanished_now
-            elif (
-                self._registers.clock.tick().hlc
-                <= vanished.ceiling_ms + self._settings.purge_after_ms
-            ):
+            elif self._registers.clock.tick().hlc <= droppable_after_ms:
                 self._vanished[group] = vanished
             else:
                 await drop_fences(copier, drives, vanished)
 
-    def _peers(self, copier: Copier, drive: Drive) -> list[Drive]:
+    def _voting_peers(self, copier: Copier, drive: Drive) -> list[Drive]:
         return [peer for peer in copier.peers_of(drive.drive_id) if peer.state in VOTING]
 
     def _choose_peers(
         self, copier: Copier, drive: Drive, cursors: Mapping[DriveId, RowKey]
     ) -> list[Drive]:
         """Returns the peers to ask for hints in this round: a few in turn, and those whose hints are being read."""
-        peers = self._peers(copier, drive)
+        peers = self._voting_peers(copier, drive)
         start, _ = span_of(copier.key_space)
         turns = math.ceil(len(peers) / _PEERS_PER_ROUND)
-        return [
-            peer
-            for index, peer in enumerate(peers)
-            if index % turns == self._rounds % turns or cursors.get(peer.drive_id, start) != start
-        ]
+        chosen = []
+        for index, peer in enumerate(peers):
+            has_turn = index % turns == self._rounds % turns
+            is_being_read = cursors.get(peer.drive_id, start) != start
+            if has_turn or is_being_read:
+                chosen.append(peer)
+        return chosen
 
-    def _first_of(self, refs: Sequence[DriveRef]) -> DriveId | None:
+    def _first_reachable(self, refs: Sequence[DriveRef]) -> DriveId | None:
         """Returns the first of these drives whose node is reachable."""
         return next((ref.drive for ref in refs if self._is_routable(ref.node)), None)
 
     def _held_key_spaces(self) -> list[tuple[KeySpace, HostedDrive]]:
+        """Returns each of this node's drives once for each key space whose rows it holds."""
         layout = self._agreement.current
         return [
             (key_space, drive)

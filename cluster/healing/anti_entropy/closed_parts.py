@@ -68,17 +68,17 @@ async def _drop_on_others(
     """Drops part rows from each other drive that holds a chosen state of their key at `closed_at` or later."""
 
     async def drop(held: tuple[Drive, Sequence[RowAt]]) -> None:
-        drive, its_parts = held
-        owners = list(dict.fromkeys(owner_row(part.row) for part in its_parts))
+        drive, drive_parts = held
+        owners = list(dict.fromkeys(owner_row(part.row) for part in drive_parts))
         values = await copier.ask_each([(drive, _query(copier, owner)) for owner in owners])
-        known = {
+        owners_known_closed = {
             owner
             for owner, value in zip(owners, values, strict=True)
             if isinstance(value, Value)
             and (value.register.chosen or value.register == BOTTOM)
             and value.register.ballot >= closed_at[owner]
         }
-        if rows := [part for part in its_parts if owner_row(part.row) in known]:
+        if rows := [part for part in drive_parts if owner_row(part.row) in owners_known_closed]:
             await copier.ask(drive, DropUnneeded(rows=rows, epoch=copier.epoch))
 
     others = [

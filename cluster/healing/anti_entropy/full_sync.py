@@ -48,8 +48,9 @@ class SyncProgress:
     since: int  # the epoch in which the drive got its position
     cursors: dict[DriveId, RowKey] = attrs.field(factory=dict)  # by source: start of the next page
     synced: set[DriveId] = attrs.field(factory=set)  # sources that have been copied completely
-    voted: dict[DriveId, int] = attrs.field(factory=dict)  # see `request_from`
-    # By source. The default is all that it has.
+    # By source: the last epoch in which it began to vote in one of the partitions.
+    voted: dict[DriveId, int] = attrs.field(factory=dict)
+    # By source: the partitions that are copied from it. The default is all that it has.
     partitions: dict[DriveId, tuple[int, ...]] = attrs.field(factory=dict)
     mask: int | None = None  # that of the layout in which `partitions` were named
     floor: Ballot = BALLOT_ZERO  # the highest floor given to the drive
@@ -59,9 +60,10 @@ class SyncProgress:
     recent: dict[RowKey, tuple[bytes, int]] = attrs.field(factory=dict)
 
     def request_from(self, source: DriveId, partitions: Sequence[int], vote_since: int) -> None:
-        """Sets the partitions that are copied from a source, in the last of which it began to vote at `vote_since`.
+        """Sets the partitions that are copied from a source. `vote_since` is the last epoch in which it joined one.
 
-        If it has begun to vote in another one, the pages that were copied lack that one's rows, so it starts again.
+        If it has begun to vote in another partition since the copying began, the earlier pages lack the rows of that
+        one. The source is then copied again from the start.
         """
         if vote_since > self.voted.setdefault(source, vote_since):
             self.voted[source] = vote_since
@@ -71,19 +73,23 @@ class SyncProgress:
 
     def was_copied(self, row: SyncRow) -> bool:
         """Returns whether this state, or a newer one, was recently copied from another source."""
-        got = self.recent.get(row.row)
-        return got is not None and row.ballot is not None and got >= _state_of(row, row.ballot)
+        copied = self.recent.get(row.row)
+        return (
+            copied is not None and row.ballot is not None and copied >= _state_of(row, row.ballot)
+        )
 
     def note(self, rows: Sequence[SyncRow]) -> None:
         """Records that these rows have been copied."""
         self.recent |= {
             row.row: _state_of(row, row.ballot) for row in rows if row.ballot is not None
         }
-        for row in list(islice(self.recent, max(0, len(self.recent) - _RECENT_KEPT))):
+        excess = max(0, len(self.recent) - _RECENT_KEPT)
+        for row in list(islice(self.recent, excess)):  # the oldest
             del self.recent[row]
 
 
 def _state_of(row: SyncRow, ballot: bytes) -> tuple[bytes, int]:
+    """Returns a key by which a row's states sort from old to new: the ballot, and then the flag CHOSEN."""
     return ballot, row.flags & CHOSEN
 
 
@@ -96,13 +102,15 @@ async def sync(
     so that a row that is the same on all of them is copied only once. In a handover, the old drive is the only source.
     """
     start, _ = span_of(copier.key_space)
-    left = [source for source in sources if source.drive_id not in progress.synced]
-    while left and pages > 0:
+    unfinished = [source for source in sources if source.drive_id not in progress.synced]
+    while unfinished and pages > 0:
         pages -= 1
-        last = min(left, key=lambda source: progress.cursors.get(source.drive_id, start))
-        is_copied = await _copy_page(copier, drive, last, progress)
-        if not is_copied or last.drive_id in progress.synced:
-            left.remove(last)
+        furthest_behind = min(
+            unfinished, key=lambda source: progress.cursors.get(source.drive_id, start)
+        )
+        is_copied = await _copy_page(copier, drive, furthest_behind, progress)
+        if not is_copied or furthest_behind.drive_id in progress.synced:
+            unfinished.remove(furthest_behind)
 
 
 async def _copy_page(copier: Copier, drive: Drive, source: Drive, progress: SyncProgress) -> bool:
@@ -121,7 +129,8 @@ async def _copy_page(copier: Copier, drive: Drive, source: Drive, progress: Sync
         return await _copy_row(copier, drive, source, row, version, epoch, progress)
 
     rows = [row for row in page.rows if not progress.was_copied(row)]
-    if await for_each(rows, copier.settings.at_once, copy_row):
+    failures = await for_each(rows, copier.settings.at_once, copy_row)
+    if failures:
         await _repair_target(copier, drive)
         return False
     progress.note(rows)
@@ -153,9 +162,11 @@ async def _read_page(
     fences: bool = False,
     limit: int = 0,
 ) -> tuple[SyncPage, int, int] | None:
-    """Reads a page from a source, or returns None if either drive does not respond.
+    """Reads a page from a source. Returns None if either drive does not respond, or the layout does not fit.
 
-    Returns the page, the target drive's version from before the read, and the layout epoch of both requests.
+    The result is the page, the target drive's version from before the read, and the layout epoch of both requests.
+    Without a `limit` on its rows, the page has the usual size, which is halved after a slow page and doubled after a
+    fast and full one.
     """
     epoch = copier.epoch
     settings = copier.settings
@@ -196,6 +207,10 @@ async def _copy_fences(
     *,
     is_first: bool,
 ) -> bool:
+    """Gives the drive the ballot floor and the bucket fences that a page carries. Returns whether it has all now.
+
+    With the first page of a source, the floor also rises to that source's ceiling, which bounds all its promises.
+    """
     floor = max(page.gc_floor, floor_at(page.ceiling_ms)) if is_first else page.gc_floor
     if floor > progress.floor:
         reply = await copier.ask(drive, RaiseFloor(floor=floor, epoch=epoch))
@@ -208,7 +223,8 @@ async def _copy_fences(
         return isinstance(await copier.ask(drive, request), Done)
 
     # Concurrent fences share a commit. Each bucket whose settings were ever changed has one.
-    return not await for_each(page.fences, copier.settings.at_once, copy)
+    failures = await for_each(page.fences, copier.settings.at_once, copy)
+    return not failures
 
 
 async def _copy_row(
@@ -220,23 +236,17 @@ async def _copy_row(
     epoch: int,
     progress: SyncProgress,
 ) -> bool:
+    """Copies one row of a source's page to the drive, and returns whether the drive has it now or does not need it.
+
+    `version` and `epoch` are as from `_read_page`. If the drive refuses the row, or the source's copy had to be
+    repaired first, the row is read from the source again for another attempt.
+    """
     for _ in range(_TRIES):
         if row.ballot is None:
-            try:
+            try:  # the source's copy is corrupt
                 await copier.repair(source, row.row)
             except QuorumError:
-                corrupt = Install(
-                    row=row.row,
-                    ballot=BALLOT_ZERO,
-                    epoch=epoch,
-                    version=version,
-                    state=EMPTY,
-                    chosen=False,
-                    key_space=copier.key_space,
-                    is_corrupt=True,
-                )
-                is_lost = await copier.is_record_lost(row.row)
-                return is_lost and isinstance(await copier.ask(drive, corrupt), Done)
+                return await _store_as_corrupt(copier, drive, row.row, version, epoch)
         else:
             message = make_install(row, version, epoch)
             if message is None:
@@ -255,3 +265,22 @@ async def _copy_row(
             return True  # the row has been purged, so all drives had it
         (row,) = page.rows
     return False
+
+
+async def _store_as_corrupt(
+    copier: Copier, drive: Drive, row: RowKey, version: int, epoch: int
+) -> bool:
+    """Makes the drive store a row as corrupt if every copy of it is, and returns whether it has done so."""
+    if not await copier.is_record_lost(row):
+        return False
+    corrupt = Install(
+        row=row,
+        ballot=BALLOT_ZERO,
+        epoch=epoch,
+        version=version,
+        state=EMPTY,
+        chosen=False,
+        key_space=copier.key_space,
+        is_corrupt=True,
+    )
+    return isinstance(await copier.ask(drive, corrupt), Done)

@@ -33,7 +33,11 @@ class LostWriteFound(msgspec.Struct, frozen=True):
 
 
 async def settle_lone_row(copier: Copier, own: Drive, lone: RowAt) -> None:
-    """Writes a new tombstone if enough drives can have purged a row, or else copies it to them. Raises ClusterError."""
+    """Decides what becomes of a row that only the drive `own` seems to have. Raises ClusterError.
+
+    If enough other drives can have purged its tombstone, the key was deleted, and a new tombstone is written. If too
+    few can have, and all of them lack the row, it is copied to them. In any other case, nothing is done yet.
+    """
     row = lone.row
     registers = copier.registers
     ref = healing_ref(lone.row)
@@ -61,26 +65,27 @@ async def settle_lone_row(copier: Copier, own: Drive, lone: RowAt) -> None:
         key_space=key_space_of(ref.row),
     )
     pages = await copier.ask_each([(drive, request) for drive in others])
+    # This has one entry for each drive that has answered that it lacks the row.
     can_have_purged = [
         page.gc_floor > lone.ballot and not await _has_hint(copier, own, drive, lone)
         for drive, page in zip(others, pages, strict=True)
         if isinstance(page, SyncPage) and not page.rows
     ]
     key = object_key(row).decode(errors="replace") if is_object(row) else row.hex()
-    names = own.drive_id, bucket_of(row).hex(), key
+    event_fields = own.drive_id, bucket_of(row).hex(), key
     if sum(can_have_purged) >= LEAST_TO_OUTVOTE:
         if is_absent:
             await registers.confirm(ref, rewrite=True)
-            registers.emit(LostWriteFound(*names, "deleted"))
-    elif len(can_have_purged) == len(others):
+            registers.emit(LostWriteFound(*event_fields, "deleted"))
+    elif len(can_have_purged) == len(others):  # all others have answered, and lack the row
         copied = [await copier.copy_from(own, drive, row) for drive in others]
         if any(copied):
-            registers.emit(LostWriteFound(*names, "restored"))
+            registers.emit(LostWriteFound(*event_fields, "restored"))
 
 
 async def _has_hint(copier: Copier, own: Drive, other: Drive, lone: RowAt) -> bool:
     """Returns whether `own` has recorded that `other` has missed a row. Raises UnavailableError."""
-    after: RowKey | None = RowKey(lone.row[:-1])
+    after: RowKey | None = RowKey(lone.row[:-1])  # a key shortly before the row
     while after is not None and after < lone.row:
         (page,) = await list_hints(copier, other.drive_id, [(own, after)])
         if page is None:

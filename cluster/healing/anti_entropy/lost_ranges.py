@@ -123,7 +123,10 @@ async def _read_pages(
     *,
     gives_up: bool,
 ) -> dict[DriveId, SyncPage]:
-    """Raises the floor of each source, and returns the pages that those which answer hold afterwards."""
+    """Raises the floor of each source above the lost ballots, and then reads its first page of the lost range.
+
+    `sources` has the other voters of each partition. A drive that fails in either step is left out of the result.
+    """
     drives = {source: drive for voters in sources.values() for source, drive in voters.items()}
     floor = RaiseFloor(floor=floor_at(lost.ceiling_ms), epoch=epoch)
     replies = await copier.ask_each([(drive, floor) for drive in drives.values()])

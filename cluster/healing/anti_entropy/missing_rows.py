@@ -71,8 +71,10 @@ async def deliver_hints(
     lacked = 0
     dropped = 0
     start, _ = span_of(copier.key_space)
-    afters = [(peer, cursors.get(peer.drive_id, start)) for peer in peers]
-    for peer, page in zip(peers, await list_hints(copier, drive.drive_id, afters), strict=True):
+    peer_cursors = [(peer, cursors.get(peer.drive_id, start)) for peer in peers]
+    for peer, page in zip(
+        peers, await list_hints(copier, drive.drive_id, peer_cursors), strict=True
+    ):
         if page is None:
             continue
         held = await held_by(copier, drive, page.rows, epoch)
@@ -87,9 +89,12 @@ async def deliver_hints(
 
 
 async def list_hints(
-    copier: Copier, drive: DriveId, afters: Sequence[tuple[Drive, RowKey]]
+    copier: Copier, drive: DriveId, cursors: Sequence[tuple[Drive, RowKey]]
 ) -> list[RowPage | None]:
-    """Returns from each peer the next page of the rows that a drive has missed, or None if it does not respond."""
+    """Returns from each peer the next page of the rows that a drive has missed, or None if it does not respond.
+
+    `cursors` has each peer with the row after which its page begins.
+    """
     partitions = copier.partitions_of(drive)
     _, stop = span_of(copier.key_space)
     members = copier.registers.members_of(partitions[0]).drives if partitions else ()
@@ -97,7 +102,7 @@ async def list_hints(
         (index for index, member in enumerate(members) if member.drive_id == drive), None
     )
     if position is None:
-        return [RowPage([], None)] * len(afters)
+        return [RowPage([], None)] * len(cursors)
     # Most cursors are at the start. Peers with the same cursor share one message, which is sent only once per node.
     questions = {
         after: ListHints(
@@ -109,9 +114,9 @@ async def list_hints(
             key_space=copier.key_space,
             drive=b"" if copier.key_space is KeySpace.SYSTEM else drive,
         )
-        for _, after in afters
+        for _, after in cursors
     }
-    pages = await copier.ask_each([(peer, questions[after]) for peer, after in afters])
+    pages = await copier.ask_each([(peer, questions[after]) for peer, after in cursors])
     return [page if isinstance(page, RowPage) else None for page in pages]
 
 
@@ -147,6 +152,7 @@ async def find_missed_rows(
 
 
 def _is_member(copier: Copier, drive: Drive, row: RowKey) -> bool:
+    """Returns whether a drive still belongs to a row's partition."""
     members = copier.registers.members_of(copier.locate(row))
     return any(member.drive_id == drive.drive_id for member in members.drives)
 
@@ -154,11 +160,18 @@ def _is_member(copier: Copier, drive: Drive, row: RowKey) -> bool:
 def _plan_drops(
     copier: Copier, drive: DriveId, rows: Sequence[RowAt], epoch: int
 ) -> list[DropHints]:
-    """Returns the requests that drop a drive's hints. Those of a position that it is handing over are its learner's."""
+    """Returns the requests with which a peer drops its hints that `drive` has missed these rows.
+
+    A hint names a position, so the rows are grouped by the drive's position and the width of their partition. The hints
+    of a position that the drive is handing over are meant for its learner, and stay.
+    """
     by_position: dict[tuple[int, int], list[RowAt]] = {}
     for row in rows:
         members = copier.registers.members_of(copier.locate(row.row))
-        places = len(members.drives) - (members.handover is not None)
+        places = len(members.drives)
+        if members.handover is not None:
+            # The second drive of a handover is listed last, and has no position of its own.
+            places -= 1
         for position, member in enumerate(members.drives[:places]):
             if member.drive_id == drive and position != members.handover:
                 by_position.setdefault((position, places), []).append(row)

@@ -33,6 +33,7 @@ from cluster.healing.row_repair import Copier
 from cluster.layout.document import Layout
 from cluster.layout.partitions import KeySpace
 from cluster.register.anti_entropy import (
+    RowAt,
     RowKind,
 )
 from cluster.register.keys import is_part
@@ -54,11 +55,12 @@ class AntiEntropyScan:
             for kind, factor in _PERIODS.items()
         }
         self._count_outages = count_outages
+        self._pause = pause
+        # The counts of outages, and of the drive's commits and deletions, as of the last step.
         self._outages = 0
         self._commits: int | None = None
-        self._pause = pause
         self._deletions = 0
-        self._idle_from = -math.inf
+        self._idle_from = -math.inf  # the Trio time from which the drive counts as idle
 
     async def step(
         self,
@@ -99,18 +101,18 @@ class AntiEntropyScan:
             if begun < schedule.due:
                 continue
             start = await cursors.load(name)
-            done = ScannedPage(next=start)
+            page = ScannedPage(next=start)
             # The system key space has no uploads, and so no stray parts.
             if copier.key_space is KeySpace.OBJECTS or kind is not RowKind.STRAY_PART:
                 with suppress(ClusterError):  # no quorum now
-                    done = await work(kind, start)
-            cursors.note(name, done.next)
+                    page = await work(kind, start)
+            cursors.note(name, page.next)
             now = trio.current_time()
-            if start is not None and done.next == start:
+            if start is not None and page.next == start:  # the cursor has not moved
                 schedule.note_failure(now)
             else:
                 schedule.note_page(
-                    now - begun, now, had_work=done.rows > 0, is_last=done.next is None
+                    now - begun, now, had_work=page.rows > 0, is_last=page.next is None
                 )
         next_due = min(schedule.due for schedule in self._schedules.values())
         return max(0.0, next_due - trio.current_time())
@@ -124,7 +126,10 @@ class AntiEntropyScan:
                 schedule.hurry()
 
     def _rest_if_idle(self, cursors: ScanCursors, purge_after_ms: int, *, may_sleep: bool) -> None:
-        """Takes note of writes. With `may_sleep`, postpones routine work unless they were recent."""
+        """Postpones the routine pages of an idle drive if `may_sleep` is set, so that its disk can spin down.
+
+        A drive is not idle for one pause after a write, and after a deletion until the tombstone can have been purged.
+        """
         now = trio.current_time()
         if self._deletions != cursors.deletions:
             # The tombstones must become old enough for every drive to purge them.
@@ -150,15 +155,21 @@ async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) 
         copier, page.rows, lambda drive: drive.drive_id != own.drive_id and drive.state in VOTING
     )
     lacking = Counter(answer.row for answer in answers if answer.held == BALLOT_ZERO)
-    elsewhere = {answer.row for answer in answers if answer.held != BALLOT_ZERO} if lacking else ()
-    for row, count in lacking.items():
-        if row in elsewhere:
-            continue
-        voters = copier.registers.members_of(copier.locate(row.row)).readers
-        if (
-            count >= min(LEAST_TO_OUTVOTE, len(voters) - 1)
-            and not is_part(row.row)
-            and may_be_purged(row.ballot, copier.registers.clock.tick().hlc)
-        ):
-            await settle_lone_row(copier, own, row)
+    if lacking:
+        held_elsewhere = {answer.row for answer in answers if answer.held != BALLOT_ZERO}
+        for row, lacking_drives in lacking.items():
+            if row not in held_elsewhere and _is_lone(copier, row, lacking_drives):
+                await settle_lone_row(copier, own, row)
     return ScannedPage(len(find_missing(answers)), page.next)
+
+
+def _is_lone(copier: Copier, row: RowAt, lacking_drives: int) -> bool:
+    """Returns whether a row that no asked drive has must be settled by `settle_lone_row`, instead of being copied.
+
+    That is so if enough drives lack it, and it is so old that they may have deleted it and purged the tombstone. The
+    rows of parts are dropped without tombstones.
+    """
+    voters = copier.registers.members_of(copier.locate(row.row)).readers
+    if lacking_drives < min(LEAST_TO_OUTVOTE, len(voters) - 1) or is_part(row.row):
+        return False
+    return may_be_purged(row.ballot, copier.registers.clock.tick().hlc)

@@ -34,7 +34,11 @@ class ScanSchedule:
         self.due = now + self._interval
 
     def note_page(self, seconds: float, now: float, *, had_work: bool, is_last: bool) -> None:
-        """Schedules the next page after one that took `seconds`."""
+        """Schedules the next page after one that took `seconds`.
+
+        While the scan is hurried, the delay is a multiple of that time. Otherwise the pages are spread evenly over the
+        period, assuming that there are as many as in the previous pass. A new pass begins after one interval.
+        """
         self._pages += 1
         if had_work:
             self.hurry()

@@ -35,7 +35,8 @@ async def purge(
     """Purges one drive's next page of old tombstones from all n drives of their partitions, which must respond (I9).
 
     If a drive lacks a tombstone, the tombstone is copied to it and purged in a later round. Such a drive may still hold
-    the deleted state, or an earlier purge may have reached only some drives. See AntiEntropyScan.step for `leads`.
+    the deleted state, or an earlier purge may have reached only some drives. `after_ms` and `leads` are as in
+    `_find_cutoffs`.
     """
     if layout.import_stage == "keys":  # a key without a tombstone would be imported again (I41)
         return ScannedPage(next=start)
@@ -74,7 +75,11 @@ def _find_cutoffs(
     after_ms: int,
     leads: Collection[PartitionId] | None,
 ) -> dict[PartitionId, int]:
-    """Returns the partitions that can be purged now, each with the hybrid time in ms that a tombstone must precede."""
+    """Returns the partitions that can be purged now, each with the hybrid time in ms that a tombstone must precede.
+
+    A tombstone must be `after_ms` old in the partitions that the drive leads, and twice as old in the others. If
+    `leads` is None, it leads all.
+    """
     now_ms = copier.registers.clock.tick().hlc
     cutoffs = {}
     for partition in copier.partitions_of(own.drive_id):

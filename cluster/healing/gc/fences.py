@@ -1,5 +1,8 @@
 """Copies fences to drives that missed them, and drops the fences of deleted buckets that have no data left.
 
+A *fence* makes a drive refuse the requests of coordinators that have read an older epoch of a bucket's record. A *dead*
+fence says that the bucket is deleted.
+
 The coordinator that deletes a bucket notifies the drives only once. If it dies before that, no drive may know that the
 bucket is gone. The bucket then has a fence, but neither a record nor a version. `find_deleted_buckets` detects this, so
 that the drives can drop the bucket's tombstones and open uploads. A missing record alone is not enough, because a disk
@@ -36,12 +39,15 @@ _BUCKETS_AT_A_TIME = 10_000  # the limit for one message
 
 async def copy_fences(copier: Copier, drive: Drive, peers: Sequence[Drive]) -> int:
     """Copies to a drive the fences that only its peers have, and returns their number."""
-    mine, *theirs = await read_fences(copier, (drive, *peers))
-    if mine is None:
+    of_drive, *of_peers = await read_fences(copier, (drive, *peers))
+    if of_drive is None:
         return 0
-    known = {fence[:3] for fence in mine}
-    known_to_peers = {fence[:3] for fences in theirs for fence in fences or ()}
-    return await _fence(copier, drive, [BucketFence(*fence) for fence in known_to_peers - known])
+    # Whether a bucket is swept differs from drive to drive, and is not copied.
+    known = {fence._replace(is_swept=False) for fence in of_drive}
+    known_to_peers = {
+        fence._replace(is_swept=False) for fences in of_peers for fence in fences or ()
+    }
+    return await _set_fences(copier, drive, known_to_peers - known)
 
 
 async def fences_of_live_buckets(copier: Copier, drive: Drive) -> list[BucketFence]:
@@ -63,6 +69,7 @@ async def find_deleted_buckets(registers: RegisterClient, fenced: set[BucketId])
 
 
 async def _was_emptied(registers: RegisterClient, bucket: BucketId) -> bool:
+    """Returns whether a bucket without a record is proved to have no versions. Raises QuorumError."""
     try:
         return await is_bucket_empty(registers, bucket)
     except StaleBucketError:  # the coordinator of the deletion has reached another drive
@@ -76,11 +83,14 @@ async def mark_deleted_buckets(
 ) -> None:
     """Marks those of a drive's fences as dead that belong to the deleted buckets."""
     dead = [fence._replace(dead=True) for fence in fences if fence.bucket in deleted]
-    await _fence(copier, drive, dead)
+    await _set_fences(copier, drive, dead)
 
 
 class VanishedBuckets(msgspec.Struct, frozen=True):
-    """Deleted buckets without data on any drive of a group, and the highest ceiling of these drives at that time."""
+    """Deleted buckets without data on any drive of a group.
+
+    `ceiling_ms` is a hybrid time above all ballots that these drives had promised when that was found.
+    """
 
     buckets: frozenset[BucketId] = frozenset()
     ceiling_ms: int = 0
@@ -91,14 +101,14 @@ def group_drives(layout: Layout) -> list[list[DriveRef]]:
 
     A fence belongs to a drive, whatever its partitions, so a group consists of all partitions that share drives.
     """
-    groups: list[dict[DriveRef, None]] = []
+    groups: list[dict[DriveRef, None]] = []  # ordered sets
     for partition in layout.partitions:
         refs = dict.fromkeys(position.ref for position in partition.positions)
-        joined = [group for group in groups if not group.keys().isdisjoint(refs)]
-        if not joined:
+        overlapping = [group for group in groups if not group.keys().isdisjoint(refs)]
+        if not overlapping:
             groups.append(refs)
             continue
-        merged, *absorbed = joined
+        merged, *absorbed = overlapping
         for group in absorbed:
             merged |= group
         merged |= refs
@@ -109,15 +119,18 @@ def group_drives(layout: Layout) -> list[list[DriveRef]]:
 async def find_vanished_buckets(
     copier: Copier, layout: Layout, drives: Sequence[Drive]
 ) -> VanishedBuckets:
-    """Finds deleted buckets without data in a group. All drives must respond: an absent one could bring rows back."""
+    """Returns the deleted buckets of which no drive of a group has any rows left.
+
+    It returns none unless all drives respond, because an absent one could bring rows back.
+    """
     partitions = {
         partition.id for drive in drives for partition, _ in layout.positions_of(drive.drive_id)
     }
-    if layout.epoch != copier.epoch or not all(
-        is_settled(layout, partition) for partition in partitions
-    ):
+    if layout.epoch != copier.epoch:
         return VanishedBuckets()
-    pages = [page for page in await _pages_of(copier, drives) if page is not None]
+    if not all(is_settled(layout, partition) for partition in partitions):
+        return VanishedBuckets()  # a drive that is copying rows may yet get some of these buckets
+    pages = [page for page in await _read_fence_pages(copier, drives) if page is not None]
     if len(pages) < len(drives):
         return VanishedBuckets()
     swept = [frozenset(fence.bucket for fence in page.fences if fence.is_swept) for page in pages]
@@ -127,7 +140,9 @@ async def find_vanished_buckets(
 async def drop_fences(copier: Copier, drives: Sequence[Drive], vanished: VanishedBuckets) -> bool:
     """Drops the fences of these buckets from all drives of a group. Raises ClusterError.
 
-    Returns False if some drives still have them, which is harmless.
+    Two things take their place first, each on all drives. A fence on every bucket refuses the coordinators that have
+    looked up a bucket in an earlier era, and a raised floor refuses the ballots that were promised for the buckets'
+    rows. Returns False if some drives still have the fences, which is harmless.
     """
     era = await begin_era(copier.registers)
     epoch = copier.epoch
@@ -147,11 +162,12 @@ async def read_fences(
     copier: Copier, drives: Sequence[Drive]
 ) -> list[Sequence[BucketFence] | None]:
     """Returns the fences of each drive, or None for a drive that does not respond."""
-    pages = await _pages_of(copier, drives)
+    pages = await _read_fence_pages(copier, drives)
     return [None if page is None else page.fences for page in pages]
 
 
-async def _pages_of(copier: Copier, drives: Sequence[Drive]) -> list[SyncPage | None]:
+async def _read_fence_pages(copier: Copier, drives: Sequence[Drive]) -> list[SyncPage | None]:
+    """Asks each drive for an empty range of rows, whose page carries its fences and its ceiling. None is no reply."""
     request = Sync(
         start=AFTER_SYSTEM,
         stop=AFTER_SYSTEM,
@@ -165,9 +181,11 @@ async def _pages_of(copier: Copier, drives: Sequence[Drive]) -> list[SyncPage | 
     return [page if isinstance(page, SyncPage) else None for page in pages]
 
 
-async def _fence(copier: Copier, drive: Drive, fences: Collection[BucketFence]) -> int:
+async def _set_fences(copier: Copier, drive: Drive, fences: Collection[BucketFence]) -> int:
+    """Sets these fences on a drive one after another, and returns how many it has confirmed."""
     fenced = 0
     for bucket, epoch, dead, _ in sorted(fences):
         reply = await copier.ask(drive, Fence(bucket=bucket, bucket_epoch=epoch, dead=dead))
-        fenced += isinstance(reply, Done)
+        if isinstance(reply, Done):
+            fenced += 1
     return fenced

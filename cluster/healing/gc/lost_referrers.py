@@ -17,6 +17,7 @@ from cluster.objects.model import Bucket
 from cluster.objects.sharing.referrers import add_referrer, hold_open
 from cluster.register.eras import ANY_EPOCH
 from cluster.register.keys import object_row, parts_span
+from cluster.register.records import KeyState
 
 _PAGE_ROWS = 256
 _AT_ONCE = 32
@@ -32,16 +33,19 @@ async def restore_referrers(registers: RegisterClient, bucket: Bucket) -> None:
             rows, cursor = await Scanner(registers).scan(span, _PAGE_ROWS, only_live=False)
         except StaleBucketError:  # the bucket has been deleted
             return
-        keys = [
-            row.row
-            for row in rows
-            if (state := row.state) and (state.names_data or state.uploads or state.spilled)
-        ]
-        if await for_each(keys, _AT_ONCE, partial(_restore_key, registers)):
+        keys = [row.row for row in rows if row.state and _may_have_references(row.state)]
+        failures = await for_each(keys, _AT_ONCE, partial(_restore_key, registers))
+        if failures:
             raise UnavailableError(f"the shared data of bucket {bucket.name} cannot be checked")
 
 
+def _may_have_references(state: KeyState) -> bool:
+    """Returns whether a key has parts: in its record, in an open upload, or in the registers of older versions."""
+    return bool(state.names_data or state.uploads or state.spilled)
+
+
 async def _restore_key(registers: RegisterClient, row: RowKey) -> None:
+    """Writes the referrer of each of a key's references, and cancels any deletion of their bodies that has begun."""
     ref = healing_ref(row)
     # Open uploads are read first, so that the parts of one that is completed meanwhile are found in its version.
     parts = await read_open_parts(registers, ref, (await registers.read(ref)).state)

@@ -60,7 +60,8 @@ async def catch_up_with_fences(registers: RegisterClient) -> None:
     epochs, dead = await retry_while_unavailable(partial(_collect_fences, registers))
 
     async def raise_era() -> None:
-        while pack_bucket_epoch(await read_era(registers), 0) < epochs.get(EVERY_BUCKET, 0):
+        era_fence = epochs.get(EVERY_BUCKET, 0)
+        while pack_bucket_epoch(await read_era(registers), 0) < era_fence:
             await begin_era(registers)
 
     async def catch_up(name: str) -> None:
@@ -72,7 +73,10 @@ async def catch_up_with_fences(registers: RegisterClient) -> None:
                 await registers.commit(
                     record_ref(registers, name), DeleteVersion(), expect=(unchanged,)
                 )
-            elif fence > (next_bucket_epoch(record.epoch) if record.deleting else record.epoch):
+                return
+            # A deletion that is in progress has rightly fenced the bucket one epoch ahead of its record.
+            expected_fence = next_bucket_epoch(record.epoch) if record.deleting else record.epoch
+            if fence > expected_fence:
                 current = replace(record, epoch=fence, deleting=False)
                 await write_bucket(registers, name, current, unchanged)
 

@@ -43,7 +43,7 @@ class BucketQuotas:
     """The smallest quota that applies to each bucket."""
 
     _by_bucket: Mapping[BucketId, HeldQuota | None]
-    _of_deleted: HeldQuota | None
+    _of_deleted: HeldQuota | None  # for any other bucket, which must have been deleted
 
     def find(self, bucket: BucketId) -> HeldQuota | None:
         """Returns the quota of a bucket that was created before the quotas were read, or None if it has none."""
@@ -72,6 +72,7 @@ def assign_quotas(buckets: Sequence[Bucket], ledgers: Mapping[str, Ledger]) -> B
 
 
 def _find_quotas(bucket: Bucket, ledger: Ledger) -> dict[QuotaHolder, HeldQuota]:
+    """Returns the byte quotas that apply to a bucket: its own, that of its creator and that of its account, if set."""
     identities = {
         QuotaHolder.ACCOUNT: (bucket.owner, None),
         QuotaHolder.USER: (bucket.owner, bucket.creator),
@@ -86,9 +87,11 @@ def _size_of(quota: HeldQuota) -> int:
 
 
 def limit_for_drive(quota: HeldQuota, code: Code, drives: int) -> GarbageLimit:
-    """Returns a drive's part of the garbage that a quota allows, in a store of so many drives.
+    """Returns how much garbage one of so many `drives` may keep for a quota, in bytes of its shards.
 
-    All that is being read may be in one partition, so that limit is not divided among the drives.
+    The garbage that waits for its grace period is limited to `_KEPT_SHARE` of the quota, divided among all drives. The
+    garbage that is still being read may take the whole quota. All of it may be in one partition, so that limit is
+    divided only by k.
     """
     shard_bytes = quota.size // code.k
     share = _KEPT_SHARE * code.n / max(drives, code.n)
@@ -104,17 +107,22 @@ class QuotaLimits:
         self._has_removed = False
 
     async def apply(self, drives: Collection[HostedDrive]) -> bool:
-        """Removes the garbage that exceeds a limit, and returns whether there has recently been any."""
-        if trio.current_time() >= self._paused_until:
-            self._has_removed = False
-            if waiting := await _find_waiting(drives):
-                with suppress(
-                    ClusterError
-                ):  # the garbage keeps its grace period until the next call
-                    await self._apply(waiting)
+        """Removes the garbage that exceeds a limit, and returns whether there was any.
+
+        Reading all quotas is expensive. So for a while after it, this does nothing, and repeats its last result.
+        """
+        if trio.current_time() < self._paused_until:
+            return self._has_removed
+        self._has_removed = False
+        waiting = await _find_waiting(drives)
+        if waiting:
+            # Without a quorum, the garbage keeps its grace period until the next call.
+            with suppress(ClusterError):
+                await self._apply(waiting)
         return self._has_removed
 
     async def _apply(self, collectors: Collection[LimitedCollector]) -> None:
+        """Reads the quotas, and has each drive's collector remove the garbage beyond them. Raises ClusterError."""
         context = self._context
         begun = trio.current_time()
         ledgers = await context.quotas.read_all()
@@ -137,6 +145,7 @@ class QuotaLimits:
 
 
 def _find_limit(quotas: BucketQuotas, layout: Layout, bucket: BucketId) -> GarbageLimit | None:
+    """Returns how much of a bucket's garbage one drive may keep, or None if the bucket has no quota."""
     quota = quotas.find(bucket)
     if quota is None:
         return None

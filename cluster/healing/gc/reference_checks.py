@@ -60,7 +60,8 @@ class ReferenceCheckWorker:
 
         async def check_and_limit() -> bool:
             has_more_checks = await self.check()
-            return await quota_limits.apply(self._own().values()) or has_more_checks
+            has_removed_garbage = await quota_limits.apply(self._own().values())
+            return has_removed_garbage or has_more_checks
 
         await keep_all_running(
             {
@@ -71,34 +72,35 @@ class ReferenceCheckWorker:
         )
 
     async def _every_period(self, work: Callable[[], Awaitable[bool]]) -> None:
+        """Calls `work` about every `reference_seconds`, or as soon as the throttle allows while it returns True."""
         period = self._settings.reference_seconds
-        more = False
+        has_more = False
         spent = 0.0
         while True:
             # Jitter keeps the nodes from all querying at the same time.
-            spread = period * (0.75 + self._runtime.rng.random() / 2)
+            jittered_period = period * (0.75 + self._runtime.rng.random() / 2)
             delay = self._throttle.delay(Priority.REBALANCE, spent)
-            await trio.sleep(max(_PAUSE_SECONDS if more else spread, delay))
+            await trio.sleep(max(_PAUSE_SECONDS if has_more else jittered_period, delay))
             begun = trio.current_time()
-            more = await work()
+            has_more = await work()
             spent = trio.current_time() - begun
 
     # -- checks of this node's drives
 
     async def check(self) -> bool:
         """Runs the due checks, and passes the verdicts to the drives. Returns whether there may be more."""
-        bodies, more = await read_due_checks(self._own().values(), CheckKind.OWN)
+        bodies, has_more = await read_due_checks(self._own().values(), CheckKind.OWN)
         await for_each(_by_owner(bodies), self._settings.at_once, self._check_bodies)
-        return more
+        return has_more
 
     async def _check_bodies(self, bodies: Sequence[DueBody]) -> None:
-        """Checks bodies that belong to the same key."""
+        """Decides the checks of bodies that belong to the same key, and passes the verdicts to their drives."""
         for body, verdict, again_ms in await self._judge(bodies):
-            for keeper, due in body.found:
-                keeper.apply_verdict(due, verdict, again_ms)
+            for queue, due in body.by_drive:
+                queue.apply_verdict(due, verdict, again_ms)
 
     async def _judge(self, bodies: Sequence[DueBody]) -> list[tuple[DueBody, BodyVerdict, int]]:
-        """Returns each of a key's bodies with its verdict, and with the delay before it is checked again."""
+        """Returns each of a key's bodies with its verdict, and with the milliseconds until it is checked again."""
         try:
             verdicts = await self._decide([body.check for body in bodies])
         except ClusterError:
@@ -115,7 +117,9 @@ class ReferenceCheckWorker:
         ]
 
     async def _decide(self, checks: Sequence[ReferenceCheck]) -> list[BodyVerdict]:
-        # Only its referrers keep a shared body, and `_release` looks for those.
+        """Returns a verdict for each of a key's checks, from its record unless none is needed. Raises ClusterError."""
+        # A check whose owner is the shared body itself needs no read. Only its referrers keep such a body, and
+        # `_release` looks for those.
         if all(check.dead or check.owner == check.shared for check in checks):
             return [BodyVerdict.COLLECT] * len(checks)
         return await decide_bodies(self._registers, checks, self._settings.limits)
@@ -123,8 +127,12 @@ class ReferenceCheckWorker:
     # -- checks of shared bodies
 
     async def release(self) -> bool:
-        """Removes the referrers of garbage references, and unused bodies. Returns whether there may be more."""
-        due_bodies, more = await read_due_checks(self._own().values(), CheckKind.SHARED)
+        """Runs the due checks of shared bodies, and returns whether there may be more.
+
+        A version uses a shared body through a *reference*, for which the body has a *referrer* row. If the record of
+        the version's key no longer has the reference, the referrer is removed, and the body too if that was its last.
+        """
+        due_bodies, has_more = await read_due_checks(self._own().values(), CheckKind.SHARED)
         garbage: dict[SharedBody, list[DueBody]] = {}
 
         async def judge(of_one_key: Sequence[DueBody]) -> None:
@@ -137,27 +145,33 @@ class ReferenceCheckWorker:
 
         await for_each(_by_owner(due_bodies), self._settings.at_once, judge)
         await for_each(list(garbage.items()), self._settings.at_once, self._release)
-        return more
+        return has_more
 
     async def _release(self, garbage: tuple[SharedBody, Sequence[DueBody]]) -> None:
-        """Removes referrers of one body. The checks stay until the body is decided too, so a crash leaks nothing."""
+        """Removes the referrers of a shared body's garbage references, and then the body if it has no others.
+
+        The checks stay on their drives until the body is decided too, so that a crash leaks nothing.
+        """
         body, due_bodies = garbage
+        # A check concerns either a reference, or the shared body itself, which is then its own owner.
         references = [
             DataId(due.check.data_id) for due in due_bodies if due.check.owner != body.row
         ]
         remove = partial(remove_referrer, self._registers, body)
-        is_gone = None
+        is_deleted = None  # stays None if that cannot be decided now
         with suppress(ClusterError):
-            if not await for_each(references, _REFERRERS_AT_ONCE, remove):
-                is_gone = await delete_if_unused(
-                    self._registers, body, max(references, default=b"")
-                )
+            failures = await for_each(references, _REFERRERS_AT_ONCE, remove)
+            if not failures:
+                last_removed = max(references, default=b"")
+                is_deleted = await delete_if_unused(self._registers, body, last_removed)
         for due in due_bodies:
-            if is_gone is None:
+            is_reference = due.check.owner != body.row
+            if is_deleted is None:
                 due.finish_shared(BodyVerdict.LATER, self._settings.reference_again_ms)
+            elif is_deleted or is_reference:
+                due.finish_shared(BodyVerdict.COLLECT)
             else:
-                is_done = is_gone or due.check.owner != body.row
-                due.finish_shared(BodyVerdict.COLLECT if is_done else BodyVerdict.KEEP)
+                due.finish_shared(BodyVerdict.KEEP)
 
 
 def _choose_delay_ms(
@@ -169,6 +183,7 @@ def _choose_delay_ms(
     times, and the replaced parts of an upload do not outlast it by much.
     """
     age_ms = now_ms - data_id_hlc(DataId(check.data_id))
+    # After this time, no PUT can commit the body any more, and so a check can decide it.
     left_ms = settings.limits.max_put_ms + settings.limits.op_ttl_ms - age_ms
     delay_ms = min(age_ms // 4, settings.reference_open_ms)
     if verdict is BodyVerdict.OPEN:

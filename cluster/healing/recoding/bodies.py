@@ -40,7 +40,7 @@ class UnreadableBodyError(UnavailableError):
 
 
 def is_outdated(layout: Layout, part: Part) -> bool:
-    """Returns whether a part has shards, and another code than new bodies get."""
+    """Returns whether a part has another code than new bodies get. A reference to a shared body has no code."""
     if part.shared is not None:
         return False
     code = layout.code
@@ -57,7 +57,11 @@ def has_all_drives(context: StoreContext, row: RowKey) -> bool:
 
 @attrs.frozen
 class BodyRecoder:
-    """Recodes versions of the register `ref`. `on_recoded` is called with each part that was replaced."""
+    """Recodes versions of the register `ref`, which is that of a key, of its older versions, or of an uploaded part.
+
+    A copy must be committed within `max_put_ms`, like any upload. `on_recoded` is called with each original part that
+    was replaced.
+    """
 
     _context: StoreContext
     _ref: RegisterRef
@@ -77,6 +81,7 @@ class BodyRecoder:
         with _reading():
             parts = tuple(await StoredObject(context, self._ref, version, {}).parts())
         outdated = [part for part in parts if is_outdated(context.layout(), part)]
+        # A long part list is stored apart from the record, and each commit rewrites it whole.
         at_once = 1 if version.body is None else _LISTED_AT_ONCE
         for start in range(0, len(outdated), at_once):
             replaced = await self._replace(version, parts, outdated[start : start + at_once])
@@ -88,23 +93,31 @@ class BodyRecoder:
     async def _replace(
         self, version: Version, parts: tuple[Part, ...], originals: Sequence[Part]
     ) -> tuple[Version, tuple[Part, ...]] | None:
-        """Replaces some parts in one commit. Returns the version and its parts then, or None if it has changed."""
+        """Copies the `originals` among a version's `parts`, and puts the copies in their place in one commit.
+
+        Returns the version and its parts after that, or None if a client has changed the version meanwhile. Copies that
+        have certainly not been committed are handed to garbage collection.
+        """
         context = self._context
-        begun = self._context.layout()
+        first_layout = context.layout()
         watch = CommitWatch()
         copies: dict[DataId, Part] = {}
         try:
             for part in originals:
                 copies[part.data_id] = await self._copy(part)
                 self._require_whole(copies[part.data_id])
+            # The copies are marked as introduced after the version was written, which tells them from uploaded parts.
             context.clock.advance_past(version.version_ballot)
             intro = context.clock.tick()
             copies = {old: replace(copy, intro=intro) for old, copy in copies.items()}
             parts = tuple(copies.get(part.data_id, part) for part in parts)
             mutation, bodies = self._make_mutation(version, parts, copies)
             with watch:
-                done = await self._commit(version, mutation, bodies, begun, copies.values())
-                if not watch.note(done).wrote:
+                result = await self._commit(
+                    version, mutation, bodies, first_layout, copies.values()
+                )
+                watch.note(result)
+                if not result.wrote:
                     return None
         finally:
             if not watch.may_have_written:
@@ -115,44 +128,58 @@ class BodyRecoder:
         if isinstance(mutation, ReplacePart):
             return version, parts
         for part in originals:
-            # The drives drop only the uploaded parts with an old list. They leave copies to their reference checks.
-            if part.intro > version.version_ballot:
+            # When a part list is replaced, the drives collect only the uploaded parts that it has lost. They must be
+            # told about a part that was itself a copy, from an earlier change of the code.
+            is_earlier_copy = part.intro > version.version_ballot
+            if is_earlier_copy:
                 give_up_body(context, self._ref, part)
         return replace(version, body=mutation.new), parts
 
     def _make_mutation(
         self, version: Version, parts: tuple[Part, ...], copies: Mapping[DataId, Part]
     ) -> tuple[ReplacePart | ReplacePartList, Mapping[BodyId, bytes]]:
+        """Returns the mutation that makes a version refer to the copies, and the new part list if it needs one.
+
+        `parts` already includes the copies, and `copies` has them by the ids of their originals. The mutation expires
+        when the oldest copy is so old that garbage collection may take it for a failed upload.
+        """
         until_ms = min(data_id_hlc(copy.data_id) for copy in copies.values()) + self._max_put_ms
         ballot = version.version_ballot
         if version.body is None:
             ((old, copy),) = copies.items()
             return ReplacePart(version_ballot=ballot, old=old, copy=copy, until_ms=until_ms), {}
         new, bodies = make_part_list(parts)
-        return ReplacePartList(
+        mutation = ReplacePartList(
             version_ballot=ballot, old=version.body, new=new, until_ms=until_ms
-        ), bodies
+        )
+        return mutation, bodies
 
     def _commit(
         self,
         version: Version,
         mutation: ReplacePart | ReplacePartList,
         bodies: Mapping[BodyId, bytes],
-        begun: Layout,
+        first_layout: Layout,
         copies: Collection[Part],
     ) -> Awaitable[Committed]:
+        """Commits the mutation to the register that holds the version now.
+
+        It fails if a drive with a shard of the `copies` has been replaced since `first_layout`, in which they were
+        begun.
+        """
         registers = self._context.registers
         ref = self._ref
         owner = owner_row(self._ref.row)
-        revise = partial(require_in_place, self._context, owner, begun, copies)
+        revise = partial(require_in_place, self._context, owner, first_layout, copies)
         if is_part(ref.row):
             return registers.commit(ref, mutation, revise=revise)
-        key = replace(ref, row=owner)
+        key_ref = replace(ref, row=owner)
         return change_version(
-            registers, key, version.version_id, mutation, (), bodies=bodies, revise=revise
+            registers, key_ref, version.version_id, mutation, (), bodies=bodies, revise=revise
         )
 
     async def _copy(self, part: Part) -> Part:
+        """Reads a part, stores its bytes as a new body with the present code, and returns the new part."""
         context = self._context
         with _reading():
             stored = await body_source(context, self._ref, part)
@@ -200,6 +227,7 @@ class _Original:
 
     async def pause(self) -> None:
         """Waits as long as the throttle demands for what has been read."""
+        # The throttle counts the bytes of one drive. If the wait is cancelled, they are not charged again.
         moved = max(1, self._read - self._charged) / self._k
         self._charged = self._read
         begun = self._begun
@@ -212,6 +240,7 @@ class _Original:
 
 @contextmanager
 def _reading() -> Iterator[None]:
+    """Turns the errors of reading a body into UnreadableBodyError, which tells them from those of writing its copy."""
     try:
         yield
     except (UnavailableError, CorruptError) as error:

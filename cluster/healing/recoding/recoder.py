@@ -70,10 +70,10 @@ class _Scan:
     """What one pass over a drive's rows has found."""
 
     drive: HostedDrive
-    rows: OutdatedRows
-    found: int = 0  # outdated rows
+    rows: OutdatedRows  # the drive's view of its rows with outdated bodies
+    found: int = 0  # the number of such rows
     own_bytes: int = 0  # of this drive's share, without what the pass has recoded
-    stuck: set[RowKey] = attrs.field(factory=set)
+    stuck: set[RowKey] = attrs.field(factory=set)  # rows whose bodies could not be recoded
     others: list[OutdatedRow] = attrs.field(factory=list)  # a sample of the other drives' shares
     last_share: Sequence[OutdatedRow] = ()  # this drive's rows on the last page that had any
 
@@ -100,14 +100,13 @@ class Recoder:
         self._own = own
         self._settings = settings
         self._switch = switch
-        self._reported: set[RowKey] = set()
-        self._awaited: list[
-            tuple[OutdatedRows, RowKey]
-        ] = []  # some of what the last round has left
+        self._reported: set[RowKey] = set()  # the rows for which RecodingFailed was emitted
+        # Some of the outdated rows that the last round has left, each with the drive's view of such rows.
+        self._awaited: list[tuple[OutdatedRows, RowKey]] = []
         self.count = RecodingCount()
 
     async def run(self, wait_for_layout: Callable[[], Awaitable[None]]) -> None:
-        """Runs until cancelled. A layout change starts a round early."""
+        """Runs until cancelled. A round starts early if the layout changes, or if the awaited rows are all done."""
         pacing = RoundPacing(self._settings.repair_seconds)
         while True:
             begun = trio.current_time()
@@ -115,15 +114,17 @@ class Recoder:
             layout = self._context.layout()
             await self.recode_all()
             is_idle = self.count.bodies == before
-            with trio.move_on_after(
-                pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
-            ):
+            delay = pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
+            with trio.move_on_after(delay):
                 while self._context.layout() is layout and not await self._are_awaited_rows_done():
                     with trio.move_on_after(pacing.period_seconds):
                         await wait_for_layout()
 
     async def _are_awaited_rows_done(self) -> bool:
-        """Returns whether the last of the awaited rows has been recoded since the previous call."""
+        """Forgets the awaited rows that are no longer outdated, and returns whether that has removed the last one.
+
+        It returns False if no rows were awaited, because then nothing has happened that calls for another scan.
+        """
         with suppress(DriveError), trio.move_on_after(_DRIVE_SECONDS):
             while self._awaited:
                 rows, row = self._awaited[-1]
@@ -135,28 +136,45 @@ class Recoder:
         return False
 
     async def recode_all(self) -> None:
-        """Goes once through the drives that may have outdated bodies. All count theirs first, for the progress."""
+        """Scans each drive that may have outdated bodies, and recodes its share of them.
+
+        The progress can be shown only when all drives have counted their bodies, so a first pass only counts.
+        """
         self._awaited.clear()
-        for is_counting in (True, False):
-            for drive in list(self._own().values()):
-                with suppress(DriveError, trio.TooSlowError):
-                    rows = drive.outdated_rows
-                    if rows is not None and (rows.left_bytes is None) == is_counting:
-                        await self._scan(_Scan(drive, rows), is_counting=is_counting)
+        await self._scan_drives(is_counting=True)
+        await self._scan_drives(is_counting=False)
+
+    async def _scan_drives(self, *, is_counting: bool) -> None:
+        """Counts on the drives that have no count for the present code, or else recodes on those that have one."""
+        for drive in list(self._own().values()):
+            with suppress(DriveError, trio.TooSlowError):  # the next round tries again
+                rows = drive.outdated_rows
+                if rows is None:
+                    continue
+                needs_count = rows.left_bytes is None
+                if needs_count == is_counting:
+                    await self._scan(_Scan(drive, rows), is_counting=is_counting)
 
     def _may_work(self) -> bool:
-        """Returns False while another code is about to be used, or while the old shards would not be removed."""
+        """Returns False while the code of new bodies is about to change, or while old shards would not be collected."""
         layout = self._context.layout()
         is_widening = layout.code_change is not None and layout.code_change.step == "widening"
         return not is_widening and not layout.is_gc_paused
 
     async def _scan(self, scan: _Scan, *, is_counting: bool) -> None:
+        """Goes through the outdated rows of one drive, and recodes its share of them unless `is_counting` is set.
+
+        The drive learns from the *census* of a complete scan how much is left, which it reports to the rebalancer. A
+        scan is abandoned if the code changes again. Raises DriveError or trio.TooSlowError.
+        """
         context = self._context
         rows = scan.rows
-        before = self.count.bodies
+        recoded_before = self.count.bodies
+        if not self._may_work():
+            return
         with trio.fail_after(_DRIVE_SECONDS):
-            census = await rows.begin_census() if self._may_work() else None
-        if census is None:
+            census = await rows.begin_census()
+        if census is None:  # the drive is known to have no outdated rows
             return
         code_since = context.layout().code_since
         throttle = self._switch.throttle(scan.drive.drive_id)
@@ -178,17 +196,28 @@ class Recoder:
                 await self._recode_rows(scan, collected)
                 collected = []
         rows.end_census(census, own_bytes=max(0, scan.own_bytes), has_found=scan.found > 0)
-        if not is_counting:
-            rows.stuck = len(scan.stuck)
-            if self.count.bodies == before:
-                if context.layout().code_change is not None:
-                    self._awaited += [
-                        (rows, outdated.row) for outdated in (*scan.others, *scan.last_share)
-                    ]
-                await for_each(scan.others, self._settings.at_once, partial(self._reconcile, scan))
+        if is_counting:
+            return
+        rows.stuck = len(scan.stuck)
+        if self.count.bodies == recoded_before:
+            await self._follow_up_idle_scan(scan)
+
+    async def _follow_up_idle_scan(self, scan: _Scan) -> None:
+        """Deals with the outdated rows that remain after a scan that has recoded nothing.
+
+        Some of them are watched, so that the next scan starts as soon as they are done. The sample of the other drives'
+        shares is reconciled, in case one of the drives has an old state of these rows.
+        """
+        if self._context.layout().code_change is not None:
+            remaining = (*scan.others, *scan.last_share)
+            self._awaited += [(scan.rows, outdated.row) for outdated in remaining]
+        await for_each(scan.others, self._settings.at_once, partial(self._reconcile, scan))
 
     def _take_share(self, scan: _Scan, page: Sequence[OutdatedRow]) -> list[OutdatedRow]:
-        """Returns the rows that this drive is responsible for, and samples the others (Vitter's algorithm R)."""
+        """Returns the rows of a page for which this drive is responsible, and adds the page to the scan's numbers.
+
+        The other rows go into the random sample `scan.others` (reservoir sampling; Vitter's algorithm R).
+        """
         layout = self._context.layout()
         share = []
         for outdated in page:
@@ -200,29 +229,33 @@ class Recoder:
                 scan.own_bytes += outdated.size
             elif len(scan.others) < _SAMPLE_ROWS:
                 scan.others.append(outdated)
-            elif (slot := self._context.runtime.rng.randrange(scan.found)) < _SAMPLE_ROWS:
-                scan.others[slot] = outdated
+            else:
+                slot = self._context.runtime.rng.randrange(scan.found)
+                if slot < _SAMPLE_ROWS:
+                    scan.others[slot] = outdated
         return share
 
     async def _recode_rows(self, scan: _Scan, share: Sequence[OutdatedRow]) -> None:
-        """Recodes rows concurrently, in the order in which they were written, and so lie on the disks."""
+        """Recodes rows concurrently. The order is that of their writes, in which their shards lie on the disks."""
         settings = self._settings
         layout = self._context.layout()
         memory = Window(lambda: settings.repairs_at_once * layout.chunk)
 
-        async def recode(one: OutdatedRow) -> None:
-            size = min(one.size, layout.chunk)
+        async def recode(outdated: OutdatedRow) -> None:
+            size = min(outdated.size, layout.chunk)
             async with memory.hold(size), self._switch.recodings.hold(weigh_piece(size)):
                 if self._context.layout().code_since == layout.code_since:
                     with on_behalf_of(BACKGROUND):
-                        await self._recode_row(scan, one)
+                        await self._recode_row(scan, outdated)
 
-        await for_each(
-            sorted(share, key=lambda outdated: outdated.ballot), settings.at_once, recode
-        )
+        oldest_first = sorted(share, key=lambda outdated: outdated.ballot)
+        await for_each(oldest_first, settings.at_once, recode)
 
     async def _recode_row(self, scan: _Scan, outdated: OutdatedRow) -> None:
-        """Recodes the bodies of a row's chosen state. Raises ClusterError."""
+        """Recodes the bodies of a row's chosen state. Raises ClusterError.
+
+        The row is left to a later scan while a drive of its partition cannot take shards, because a copy must have all.
+        """
         context = self._context
         row = outdated.row
         await self._switch.wait_running()
@@ -240,17 +273,19 @@ class Recoder:
         ref = healing_ref(row)
         throttle = self._switch.throttle(scan.drive.drive_id)
         recoder = BodyRecoder(context, ref, throttle, self._settings.limits.max_put_ms, on_recoded)
-        is_current = False  # whether the chosen state is outdated too, and not only this drive's
+        is_chosen_outdated = False
         for version in (await context.registers.read(ref)).state.versions:
             try:
-                is_current |= await recoder.recode(version)
+                is_chosen_outdated |= await recoder.recode(version)
             except (UnreadableBodyError, StorageFullError) as error:
-                is_current = True
+                is_chosen_outdated = True
                 self._report(scan, row, str(error))
-        if not is_current:
+        if not is_chosen_outdated:
+            # Only this drive's copy of the row is outdated, so the drive gets the chosen state.
             await self._copier().decide_row(scan.drive, row, outdated.ballot)
 
     def _report(self, scan: _Scan, row: RowKey, reason: str) -> None:
+        """Counts a row as stuck in this scan, and emits RecodingFailed if this is its first failure."""
         if len(scan.stuck) < _REPORTED_KEPT:
             scan.stuck.add(row)
         if row not in self._reported and len(self._reported) < _REPORTED_KEPT:
@@ -266,20 +301,19 @@ class Recoder:
         row = outdated.row
         await copier.decide_row(scan.drive, row, outdated.ballot)
         members = context.registers.members_of(copier.locate(row))
-        await copier.install_chosen(
-            members.drives[find_responsible(context.layout(), outdated)], row
-        )
+        responsible = members.drives[find_responsible(context.layout(), outdated)]
+        await copier.install_chosen(responsible, row)
 
     async def _drop_if_closed(self, scan: _Scan, outdated: OutdatedRow) -> bool:
-        """Returns whether a row is a part of a closed upload, which is dropped instead. Raises ClusterError."""
+        """Drops a row instead of recoding it if it is a part of an upload that was completed or aborted.
+
+        Returns whether it is such a row. Raises ClusterError.
+        """
         row = outdated.row
         if not is_part(row):
             return False
-        ref = healing_ref(owner_row(row))
-        if (
-            find_upload((await self._context.registers.read(ref)).state, part_upload(row))
-            is not None
-        ):
+        reading = await self._context.registers.read(healing_ref(owner_row(row)))
+        if find_upload(reading.state, part_upload(row)) is not None:
             return False
         await drop_closed_parts(self._copier(), scan.drive, row)
         return True

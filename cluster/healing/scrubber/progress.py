@@ -1,8 +1,9 @@
 """Tracks the progress of a drive's scrub, and spreads the work evenly over the scrub period. Performs no I/O.
 
 A scan covers the files that are not shards, the rows of registers, and then the shards in the order in which they were
-written. It starts at a random shard, which stays the same from scan to scan, so that the drives of a cluster read
-different objects at any time.
+written. It starts at a random shard, the *origin*, so that the drives of a cluster read different objects at any time.
+The *late* shards, from there to the newest, come first, and then the *early* ones up to the origin. The origin stays
+the same from scan to scan, so that each shard is verified at regular intervals.
 """
 
 from random import Random
@@ -15,7 +16,7 @@ from cluster.drives.drive import ScrubStatus
 from cluster.drives.scrub_window import ScrubWindow
 
 ROWS, LATE_SHARDS, EARLY_SHARDS, OVER = range(4)  # the phases of a scan, in order
-ScrubCursor: TypeAlias = tuple[int, bytes]  # the phase, and the position within it
+ScrubCursor: TypeAlias = tuple[int, bytes]  # the phase, and the row key or data id reached in it
 _START: ScrubCursor = (ROWS, b"")
 RESTART = -1  # differs from every request of the cluster, so that a new scan is due
 _MARKS = 16  # timestamps that are recorded during one scan
@@ -31,12 +32,13 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
     """
 
     begun_ms: int = 0
-    request: int = 0  # the operator's request that this scan serves
+    # The cluster's last request for a scan when this one began, or RESTART. A new scan is due when the two differ.
+    request: int = 0
     is_urgent: bool = False  # an urgent scan is limited only by the throttle
     origin: DataId = NO_DATA_ID  # the shard at which a scan begins
     cursor: ScrubCursor = (OVER, b"")
-    done: int = 0  # bytes
-    total: int = 0
+    done: int = 0  # the bytes that this scan has verified
+    total: int = 0  # an estimate of the bytes of the whole scan
     corruptions: int = 0
     marks: list[tuple[ScrubCursor, int]] = []  # cursors that this scan has passed, and when
     before: list[tuple[ScrubCursor, int]] = []  # the marks of the last complete scan
@@ -51,14 +53,22 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
     needed_seconds: float = 0.0  # the estimate of `worked_seconds` for a whole scan
 
     @property
+    def phase(self) -> int:
+        """The phase that the scan is in, which is OVER between two scans."""
+        return self.cursor[0]
+
+    @property
     def is_serving_request(self) -> bool:
         """Whether an urgent scan is in progress."""
-        return self.is_urgent and self.cursor[0] != OVER
+        return self.is_urgent and self.phase != OVER
 
     def begin(
         self, now_ms: int, request: int, ends: tuple[DataId, DataId] | None, rng: Random
     ) -> None:
-        """Begins a new scan. `ends` holds the oldest and the newest shard, or None if the drive has no shards."""
+        """Begins a new scan, which is urgent if `request` differs from that of the last one.
+
+        `ends` holds the ids of the oldest and the newest shard, or is None if the drive has no shards.
+        """
         # A repair may restart the scan for whose findings an operator is waiting.
         if not (self.request == RESTART and self.is_serving_request):
             self.corruptions = 0
@@ -71,35 +81,41 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
         self.worked_seconds = 0.0
         self.total = 0
         self.marks = [(_START, now_ms)]
-        self.newest = NO_DATA_ID if ends is None else ends[1]
         if ends is None:
-            self.before = self.before or self.marks.copy()  # a new drive: there is nothing to check
-        elif self.origin == NO_DATA_ID:
-            first, last = (int.from_bytes(end, "big") for end in ends)
-            self.origin = DataId(rng.randint(first, last).to_bytes(16, "big"))
+            self.newest = NO_DATA_ID
+            if not self.before:  # a new drive is empty, and so counts as verified
+                self.before = self.marks.copy()
+            return
+        oldest, self.newest = ends
+        if self.origin == NO_DATA_ID:
+            origin = rng.randint(int.from_bytes(oldest, "big"), int.from_bytes(self.newest, "big"))
+            self.origin = DataId(origin.to_bytes(16, "big"))
 
     def reach(self, cursor: ScrubCursor, now_ms: int) -> bool:
         """Records that everything before `cursor` is verified. Returns whether the remaining bytes need a recount."""
-        is_next_phase = cursor[0] != self.cursor[0]
+        is_next_phase = cursor[0] != self.phase
         self.cursor = cursor
         self.batch = None
-        is_marked = self.done * _MARKS >= self.total * len(self.marks)
-        if is_marked and len(self.marks) < 2 * _MARKS:
+        # A mark is set after each further 1/_MARKS of the bytes. There can be more if `total` was too low.
+        is_mark_due = self.done * _MARKS >= self.total * len(self.marks)
+        if is_mark_due and len(self.marks) < 2 * _MARKS:
             self.marks.append((cursor, now_ms))
-        return is_next_phase or is_marked or self.done >= self.total
+        return is_next_phase or is_mark_due or self.done >= self.total
 
     def note_work(self, seconds: float) -> None:
-        """Records working time.
+        """Adds working time, and estimates anew how long the whole scan needs.
 
         Only the rate of shards is extrapolated, because rows are much slower for their size.
         """
         self.worked_seconds += seconds
-        if self.cursor[0] == ROWS:
+        if self.phase == ROWS:
             self.before_shards = self.worked_seconds, self.done
-        took = self.worked_seconds - self.before_shards[0]
-        size = self.done - self.before_shards[1]
-        if took >= _SAMPLE_SECONDS and size > 0:
-            self.needed_seconds = self.worked_seconds + (self.total - self.done) * took / size
+        row_seconds, row_bytes = self.before_shards
+        shard_seconds = self.worked_seconds - row_seconds
+        shard_bytes = self.done - row_bytes
+        if shard_seconds >= _SAMPLE_SECONDS and shard_bytes > 0:
+            left_seconds = (self.total - self.done) * shard_seconds / shard_bytes
+            self.needed_seconds = self.worked_seconds + left_seconds
         self.needed_seconds = max(self.needed_seconds, self.worked_seconds)
 
     def finish(self) -> None:
@@ -111,14 +127,19 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
 
     def limit_to(self, now_ms: int) -> None:
         """Clamps future timestamps, left by a wrong clock, to the present. Otherwise the scan would wait for them."""
-        latest = self.marks or self.before
-        if self.begun_ms > now_ms or (latest and latest[-1][1] > now_ms):
+        marks = self.marks or self.before
+        has_future_mark = bool(marks) and marks[-1][1] > now_ms
+        if self.begun_ms > now_ms or has_future_mark:
             self.begun_ms = min(self.begun_ms, now_ms)
             self.marks = [(cursor, min(at_ms, now_ms)) for cursor, at_ms in self.marks]
             self.before = [(cursor, min(at_ms, now_ms)) for cursor, at_ms in self.before]
 
     def next_ms(self, period_ms: int, window: ScrubWindow | None = None) -> int:
-        """Returns the earliest start of the next scan, unless an operator requests one."""
+        """Returns the wall-clock time at which the next scan starts, unless an operator requests one earlier.
+
+        Without a window, a scan spreads its work over the period, so the next one may follow at once. With a window, a
+        scan runs at full speed, so the next one waits for the last opening before the period ends.
+        """
         earliest = self.begun_ms + int(_LEAST_SHARE * period_ms)
         due = self.begun_ms + period_ms
         if window is None:
@@ -127,7 +148,10 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
         return opening if opening >= earliest else due
 
     def spacing_seconds(self, moved: int, now_ms: int, period_ms: int) -> float:
-        """Returns the time to allot to `moved` bytes, so that the scan ends on schedule and not much earlier."""
+        """Returns the seconds to allot to the `moved` bytes that were just verified, including the time they took.
+
+        That is their share of the time that is left, so that the scan ends on schedule and not much earlier.
+        """
         left = self.total - self.done
         if self.is_urgent or left <= 0:
             return 0.0
@@ -142,33 +166,40 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
         """Returns the status of the scan that is shown to operators."""
         if not self.begun_ms:
             return ScrubStatus(checked_ms=None, begun_ms=0, share=0.0, end_ms=None, corruptions=0)
-        is_over = self.cursor[0] == OVER
-        share = 1.0 if is_over else min(self.done / max(self.total, 1), 0.999)
-        end_ms = None
-        if not is_over and self.is_urgent:
-            end_ms = now_ms + int((now_ms - self.begun_ms) * (1 / share - 1)) if share else None
-        elif not is_over and window is not None:
-            left_ms = int(1000 * (self.needed_seconds - self.worked_seconds))
-            end_ms = window.end_ms(now_ms, left_ms) if left_ms else None
-        elif not is_over:
-            end_ms = max(now_ms, self.begun_ms + int(_SHARE * period_ms))
+        # `total` is an estimate, so a running scan must not appear to be complete.
+        share = 1.0 if self.phase == OVER else min(self.done / max(self.total, 1), 0.999)
+        needed_ms = int(1000 * self.needed_seconds)
         return ScrubStatus(
             checked_ms=self._checked_ms(),
             begun_ms=self.begun_ms,
             share=share,
-            end_ms=end_ms,
+            end_ms=self._estimate_end_ms(share, now_ms, period_ms, window),
             corruptions=self.corruptions,
             needed_seconds=round(self.needed_seconds),
-            is_window_too_short=window is not None
-            and window.is_too_short(int(1000 * self.needed_seconds), period_ms),
+            is_window_too_short=window is not None and window.is_too_short(needed_ms, period_ms),
         )
+
+    def _estimate_end_ms(
+        self, share: float, now_ms: int, period_ms: int, window: ScrubWindow | None
+    ) -> int | None:
+        """Returns when the scan, of which `share` is done, will end. It is None if that is unknown or in the past."""
+        if self.phase == OVER:
+            return None
+        if self.is_urgent:  # it goes on at its present rate
+            return now_ms + int((now_ms - self.begun_ms) * (1 / share - 1)) if share else None
+        if window is not None:
+            left_ms = int(1000 * (self.needed_seconds - self.worked_seconds))
+            return window.end_ms(now_ms, left_ms) if left_ms else None
+        return max(now_ms, self.begun_ms + int(_SHARE * period_ms))
 
     def _checked_ms(self) -> int | None:
         """Returns the time since which all data has been verified or written, or None if some never was verified.
 
         Data that this scan has not reached yet was verified by the previous scan.
         """
+        if self.phase == OVER and self.before:
+            _, last_begun_ms = self.before[0]
+            return last_begun_ms
+        # The oldest such data lies at the cursor, which the previous scan reached after the last of these marks.
         passed = [at_ms for cursor, at_ms in self.before if tuple(cursor) <= tuple(self.cursor)]
-        if self.cursor[0] == OVER and self.before:
-            return self.before[0][1]
         return passed[-1] if passed else None

@@ -8,8 +8,8 @@ other files are read from the disk first, while the page cache may still have wh
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from operator import itemgetter
-from typing import Any, TypeVar
+from operator import attrgetter
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 import trio
@@ -51,12 +51,24 @@ _decoder = msgspec.msgpack.Decoder(ScrubCheckpoint)
 _VERIFIED = CounterMeter("scrub_verified_bytes_total", "Bytes that the scrubbers have verified.")
 
 
-class _RequestedError(Exception):
+class _ShardFile(NamedTuple):
+    """A shard that is stored in a file."""
+
+    address: int  # a number by which the files sort as they lie on the disk
+    row: ShardRow
+
+
+class _ScanRequestedError(Exception):
     """An operator has requested a new scan."""
 
 
 class Scrubber:
-    """Implements DriveScrubber. Each scan ends within `period_seconds`, unless the drive cannot keep up."""
+    """Implements DriveScrubber. Each scan ends within `period_seconds`, unless the drive cannot keep up.
+
+    The work is done in small pieces, each of which is followed by a delay. In the methods, `moved` is the bytes that a
+    piece has read, and `begun` the Trio time at which it began. Any delay may raise _ScanRequestedError, which abandons
+    the scan for a new one. The *medium* gives access to the drive's files, and is None for a drive that has none.
+    """
 
     def __init__(self, drive: ScrubTarget, period_seconds: float) -> None:
         self._open_index = drive.open_index
@@ -75,22 +87,23 @@ class Scrubber:
             ScrubCheckpoint() if drive.saved is None else _decoder.decode(drive.saved)
         )
         self._saved_at = trio.current_time()
-        self._loss_ms = 0  # the hybrid time of the last cut, which may have taken new shards too
+        # The hybrid time at which the index last lost rows. Shards up to that time are expected, however recent.
+        self._loss_ms = 0
 
     def status(self) -> ScrubStatus:
-        """See DriveScrubber."""
+        """Returns the progress and the findings of the present or the last scan."""
         return self._checkpoint.status(self._now_ms(), self._period_ms, self._switch.scrub_window)
 
     def start_now(self) -> None:
-        """See DriveScrubber."""
+        """Abandons the present scan, and starts an urgent one."""
         self._checkpoint.request = RESTART
         self.save()
         self._switch.wake()
 
     def check_rows_again(self) -> None:
-        """See DriveScrubber."""
+        """Makes sure that all rows are checked soon, because the index has lost some of its content."""
         self._loss_ms = self._registers.clock.hybrid_ms()
-        if self._checkpoint.file_cursor:  # this scan has yet to reach them
+        if self._checkpoint.file_cursor:  # this scan has yet to reach the rows
             self._checkpoint.is_urgent = True
             self._switch.wake()
         else:
@@ -101,16 +114,17 @@ class Scrubber:
         while True:
             try:
                 await self._wait(0)
-                if self._checkpoint.cursor[0] == OVER:
+                if self._checkpoint.phase == OVER:
                     await self._wait_for_next()
                     await self._begin()
                 await self._scan()
-            except _RequestedError:
-                # the scan must cover what is written during a pause
+            except _ScanRequestedError:
+                # The scan begins after a pause has ended, so that it covers what is written meanwhile.
                 await self._switch.wait_running()
                 await self._begin()
 
     async def _wait_for_next(self) -> None:
+        """Waits until the next scan is due. That time is computed anew whenever the settings change."""
         while True:
             now_ms = self._now_ms()
             next_ms = self._checkpoint.next_ms(self._period_ms, self._switch.scrub_window)
@@ -119,22 +133,24 @@ class Scrubber:
             await self._wait((next_ms - now_ms) / 1000)
 
     async def _begin(self) -> None:
+        """Resets the checkpoint for a new scan, which covers the shards that the drive has now."""
         await self._rows.commit_deferred()
-        ends = await self._read(SqlChecks.ends)
+        ends = await self._read_index(SqlChecks.ends)
         now_ms = self._now_ms()
         rng = self._runtime.rng
         self._checkpoint.begin(now_ms, self._switch.scrub_request, ends, rng)
         self._checkpoint.file_cursor = FIRST_FILE if self._medium else None
-        await self._count()
+        await self._estimate_total()
         self.save()
 
     async def _scan(self) -> None:
+        """Continues the scan from the checkpoint to its end: first the files, then the rows, and then the shards."""
         checkpoint = self._checkpoint
         while self._medium and checkpoint.file_cursor:
             await self._check_piece(self._medium, checkpoint.file_cursor)
-        while checkpoint.cursor[0] == ROWS:
+        while checkpoint.phase == ROWS:
             await self._check_rows(RowKey(checkpoint.cursor[1]))
-        while checkpoint.cursor[0] != OVER:
+        while checkpoint.phase != OVER:
             await self._check_shards(*checkpoint.cursor)
         checkpoint.finish()
         self.save()
@@ -148,133 +164,171 @@ class Scrubber:
         piece = await medium.check_piece(cursor)
         checkpoint.file_cursor = piece.next
         checkpoint.corruptions += piece.corruptions
-        checkpoint.total += piece.size - piece.index_bytes  # `_count` knows only the latter
+        # The estimate includes the index, but not the other files.
+        checkpoint.total += piece.size - piece.index_bytes
         self._save_if_due()
-        await self._pause(piece.size, begun)
+        await self._pace(piece.size, begun)
 
     async def _check_rows(self, start: RowKey) -> None:
-        """Verifies a page of registers."""
+        """Verifies a page of registers, and queues the shards that they name and the drive lacks."""
         begun = trio.current_time()
         holdings = self._acceptor.holdings
         old_ms = max(self._registers.clock.hybrid_ms() - _LATE_SHARD_MS, self._loss_ms)
-        page = await self._read(
+        page = await self._read_index(
             lambda index: index.check_heads(start, _ROWS_AT_A_TIME, holdings, old_ms)
         )
         for row in page.bad_rows:
             self._registers.read_again(row)
         for row, rowid in page.bad_bodies:
             self._registers.note_bad_body(row, rowid)
-        dead = self._acceptor.control.dead
+        deleted_buckets = self._acceptor.control.dead
         lacking = {
             data_id: (owner, position)
             for data_id, (owner, position) in page.lacking.items()
-            if bucket_of(owner) not in dead
+            if bucket_of(owner) not in deleted_buckets
         }
         for data_id, (owner, position) in lacking.items():
             self._rows.add_lacking(data_id, owner, position)
         self._checkpoint.corruptions += len(page.bad_rows) + len(page.bad_bodies) + len(lacking)
-        await self._pause(page.size, begun)
-        is_last = page.next is None
-        await self._reach(
-            (LATE_SHARDS, self._checkpoint.origin) if is_last else (ROWS, page.next or b"")
-        )
+        await self._pace(page.size, begun)
+        if page.next is None:
+            await self._advance_cursor((LATE_SHARDS, self._checkpoint.origin))
+        else:
+            await self._advance_cursor((ROWS, page.next))
 
     async def _check_shards(self, phase: int, after: bytes) -> None:
-        """Verifies the next batch of shards, or the rest of one that was interrupted."""
+        """Verifies the next batch of shards behind the data id `after`, or ends the phase if there are none.
+
+        The files of a batch are read in the order of their addresses, so that a hard disk seeks little. The checkpoint
+        holds the end of the batch and the address that has been reached, so that an interrupted batch is resumed.
+        """
         begun = trio.current_time()
         checkpoint = self._checkpoint
-        is_early = phase == EARLY_SHARDS
-        resumed = checkpoint.batch
-        last, address = resumed or (checkpoint.origin if is_early else checkpoint.newest, 0)
+        is_resumed = checkpoint.batch is not None
+        if checkpoint.batch is not None:
+            last, first_address = checkpoint.batch
+        else:
+            last = checkpoint.origin if phase == EARLY_SHARDS else checkpoint.newest
+            first_address = 0
         rows = await self._list_batch(DataId(after), DataId(last + b"\0"))
-        if not rows and not resumed:
-            # The findings must be in the index before the status says that the check is over.
-            await self._commits.committed(self._commits.newest)
-            await self._reach((OVER, b"") if is_early else (EARLY_SHARDS, NO_DATA_ID))
+        if not rows and not is_resumed:
+            await self._end_shard_phase(phase)
             return
-        last = rows[-1].data_id if rows else last
-        checkpoint.batch = last, address
-        if not resumed:
-            in_index = sum(row.payload_bytes for row in rows if row.body is not None)
-            await self._wait(self._add_progress(in_index, begun) - trio.current_time())
+        if rows:
+            last = rows[-1].data_id
+        checkpoint.batch = last, first_address
+        if not is_resumed:
+            # Listing the batch has verified the small shards, which are stored in their rows.
+            bytes_in_index = sum(row.payload_bytes for row in rows if row.body is not None)
+            due = self._add_progress(bytes_in_index, begun)
+            await self._wait(due - trio.current_time())
         located = await self._locate([row for row in rows if row.body is None])
-        unchecked = [(start, row) for start, row in located if start >= address]
-        files = deque(sorted(unchecked, key=itemgetter(0)))
+        unchecked = [file for file in located if file.address >= first_address]
+        files = deque(sorted(unchecked, key=attrgetter("address")))
         while files:
-            checkpoint.batch = last, files[0][0]
+            checkpoint.batch = last, files[0].address
             self._save_if_due()
             await self._check_next_files(files)
-        await self._reach((phase, last))
+        await self._advance_cursor((phase, last))
+
+    async def _end_shard_phase(self, phase: int) -> None:
+        """Goes on from the late shards to the early ones, or from those to the end of the scan."""
+        # The findings must be in the index before the status says that the check is over.
+        await self._commits.committed(self._commits.newest)
+        if phase == EARLY_SHARDS:
+            await self._advance_cursor((OVER, b""))
+        else:
+            await self._advance_cursor((EARLY_SHARDS, NO_DATA_ID))
 
     async def _list_batch(self, after: DataId, stop: DataId) -> list[ShardRow]:
-        """Returns the rows of the next batch of shards, after verifying those shards that are stored in the index."""
+        """Returns the rows of the next batch of shards between two data ids, both exclusive.
+
+        A small shard is stored in its row, as `body`, and is verified here. The caller verifies those in files.
+        """
         rows: list[ShardRow] = []
         file_bytes = 0
-        while found := await self._check_shard_rows(rows[-1].data_id if rows else after, stop):
-            rows += found
-            file_bytes += sum(row.payload_bytes for row in found if row.body is None)
-            if not 0 < file_bytes < _BATCH_BYTES or len(rows) >= _BATCH_SHARDS:
+        while page := await self._check_shard_rows(after, stop):
+            rows += page
+            after = page[-1].data_id
+            file_bytes += sum(row.payload_bytes for row in page if row.body is None)
+            is_full = file_bytes >= _BATCH_BYTES or len(rows) >= _BATCH_SHARDS
+            # A batch only serves to sort files, so one page is enough if it has none.
+            if is_full or file_bytes == 0:
                 break
         return rows
 
     async def _check_shard_rows(self, after: DataId, stop: DataId) -> list[ShardRow]:
-        begun = trio.current_time()
-        checked = await self._read(lambda index: index.check_shards(after, stop, _SHARDS_AT_A_TIME))
-        # This must happen before any delay, during which a repair could rewrite the row.
-        for row in (row for row, is_sound in checked if not is_sound):
-            self._checkpoint.corruptions += 1
-            self._rows.queue_repair(row, ROW_CORRUPT)
-        if checked:
-            self._rows.cleanup.look_for_strays([row for row, _ in checked])
-            await self._registers.unreferenced.search_old(after, checked[-1][0].data_id)
-        await self._yield(
-            sum(row.payload_bytes for row, _ in checked if row.body is not None), begun
-        )
-        return [row for row, _ in checked]
+        """Verifies and returns a page of the shard rows between two data ids, both exclusive.
 
-    async def _locate(self, rows: Sequence[ShardRow]) -> list[tuple[int, ShardRow]]:
-        """Returns the rows of shard files with their addresses. Without a medium, the time of writing serves as one."""
+        This is the only pass over all shards, so it also looks for those that belong elsewhere or have no record.
+        """
+        begun = trio.current_time()
+        checked = await self._read_index(
+            lambda index: index.check_shards(after, stop, _SHARDS_AT_A_TIME)
+        )
+        rows = [row for row, _ in checked]
+        # This must happen before any delay, during which a repair could rewrite the row.
+        for row, is_intact in checked:
+            if not is_intact:
+                self._checkpoint.corruptions += 1
+                self._rows.queue_repair(row, ROW_CORRUPT)
+        if rows:
+            self._rows.cleanup.look_for_strays(rows)
+            await self._registers.unreferenced.search_old(after, rows[-1].data_id)
+        bytes_in_index = sum(row.payload_bytes for row in rows if row.body is not None)
+        await self._wait_for_throttle(bytes_in_index, begun)
+        return rows
+
+    async def _locate(self, rows: Sequence[ShardRow]) -> list[_ShardFile]:
+        """Returns these shards with their addresses. Without a medium, the time of writing serves as one."""
         if self._medium is None:
-            return [(data_id_hlc(row.data_id), row) for row in rows]
+            return [_ShardFile(data_id_hlc(row.data_id), row) for row in rows]
         addresses = []
         for first in range(0, len(rows), _SHARDS_AT_A_TIME):
             begun = trio.current_time()
             addresses += await self._medium.locate(rows[first : first + _SHARDS_AT_A_TIME])
-            await self._yield(0, begun)
-        return list(zip(addresses, rows, strict=True))
+            await self._wait_for_throttle(0, begun)
+        return [_ShardFile(address, row) for address, row in zip(addresses, rows, strict=True)]
 
-    async def _check_next_files(self, files: deque[tuple[int, ShardRow]]) -> None:
-        """Takes one large file or several small ones from the queue, and verifies them."""
+    async def _check_next_files(self, files: deque[_ShardFile]) -> None:
+        """Takes one large file or a group of small ones from the queue, and verifies them.
+
+        A group is read in one call, which reports nothing. A file that fails there is checked again by itself.
+        """
         begun = trio.current_time()
-        limit = min(_GROUP_BYTES, self._switch.speed * _GROUP_SECONDS)
-        if self._medium is None or files[0][1].payload_bytes > limit:
-            await self._check_file(files.popleft()[1])
+        max_group_bytes = min(_GROUP_BYTES, self._switch.speed * _GROUP_SECONDS)
+        if self._medium is None or files[0].row.payload_bytes > max_group_bytes:
+            await self._check_file(files.popleft().row)
             return
-        rows = []
-        size = 0
-        while files and size + files[0][1].payload_bytes <= limit:
-            rows.append(files.popleft()[1])
-            size += rows[-1].payload_bytes
-        for row in await self._medium.find_suspects(rows):
-            await self._check_file(row)
-            size -= row.payload_bytes
+        group = []
+        group_bytes = 0
+        while files and group_bytes + files[0].row.payload_bytes <= max_group_bytes:
+            row = files.popleft().row
+            group.append(row)
+            group_bytes += row.payload_bytes
+        for suspect in await self._medium.find_suspects(group):
+            await self._check_file(suspect)
+            # That check has counted its own bytes and time.
+            group_bytes -= suspect.payload_bytes
             begun = trio.current_time()
-        await self._pause(size, begun)
+        await self._pace(group_bytes, begun)
 
     async def _check_file(self, row: ShardRow) -> None:
+        """Verifies one shard file piece by piece, with a delay after each piece."""
         begun = trio.current_time()
         check = self._begin_check(row)
         try:
             while (moved := await check()) is not None:
-                await self._pause(moved, begun)
+                await self._pace(moved, begun)
                 begun = trio.current_time()
         except (ShardCorruptError, ShardMissingError):
             # It is in the repair queue now, unless it was collected meanwhile.
-            self._checkpoint.corruptions += (
-                await self._rows.find(row.data_id, row.position) is not None
-            )
+            if await self._rows.find(row.data_id, row.position) is not None:
+                self._checkpoint.corruptions += 1
 
-    async def _read(self, work: Callable[[SqlChecks[Any]], _T]) -> _T:
+    async def _read_index(self, work: Callable[[SqlChecks[Any]], _T]) -> _T:
+        """Runs `work` in a thread of low priority, on a connection of its own to the index."""
+
         def run() -> _T:
             with low_priority(), closing(self._open_index()) as index:
                 return index.run(work)
@@ -289,32 +343,36 @@ class Scrubber:
         self._checkpoint.limit_to(now_ms)
         return now_ms
 
-    async def _reach(self, cursor: ScrubCursor) -> None:
+    async def _advance_cursor(self, cursor: ScrubCursor) -> None:
+        """Records that everything before `cursor` is verified."""
         if self._checkpoint.reach(cursor, self._now_ms()):
-            await self._count()
+            await self._estimate_total()
         self._save_if_due()
 
     def _save_if_due(self) -> None:
         if trio.current_time() > self._saved_at + _SAVE_SECONDS:
             self.save()
 
-    async def _count(self) -> None:
-        """Counts the bytes that the scan has yet to read."""
-        (phase, key) = self._checkpoint.cursor
-        origin = self._checkpoint.origin
-        end = DataId(self._checkpoint.newest + b"\0")
+    async def _estimate_total(self) -> None:
+        """Sets the checkpoint's total to the bytes that are done, plus those that the scan has yet to read."""
+        checkpoint = self._checkpoint
+        phase, after = checkpoint.cursor
+        # The rows that are left cannot be counted cheaply, so their phase keeps its first estimate.
+        if phase == OVER or (phase == ROWS and checkpoint.total):
+            return
+        early_stop = DataId(checkpoint.origin + b"\0")
+        late_stop = DataId(checkpoint.newest + b"\0")
 
-        def count(index: SqlChecks[Any]) -> int:
+        def count_left(index: SqlChecks[Any]) -> int:
             if phase == ROWS:
-                passes = 2 if self._medium else 1  # as a file, and row by row
-                return passes * index.file_bytes() + index.shard_bytes(NO_DATA_ID, end)
+                passes = 2 if self._medium else 1  # the index is read as a file, and row by row
+                return passes * index.file_bytes() + index.shard_bytes(NO_DATA_ID, late_stop)
             if phase == LATE_SHARDS:
-                early = index.shard_bytes(NO_DATA_ID, DataId(origin + b"\0"))
-                return index.shard_bytes(DataId(key), end) + early
-            return index.shard_bytes(DataId(key), DataId(origin + b"\0"))
+                early = index.shard_bytes(NO_DATA_ID, early_stop)
+                return index.shard_bytes(DataId(after), late_stop) + early
+            return index.shard_bytes(DataId(after), early_stop)
 
-        if phase != OVER and (phase != ROWS or not self._checkpoint.total):
-            self._checkpoint.total = self._checkpoint.done + await self._read(count)
+        checkpoint.total = checkpoint.done + await self._read_index(count_left)
 
     def save(self) -> None:
         """Adds the checkpoint to the next commit."""
@@ -322,27 +380,28 @@ class Scrubber:
         self._commits.batch.ctl[SCRUB] = msgspec.msgpack.encode(self._checkpoint)
         self._commits.schedule()
 
-    async def _pause(self, moved: int, begun: float) -> None:
-        """Waits after reading `moved` bytes: as long as the throttle requires, and until the next piece is due."""
+    async def _pace(self, moved: int, begun: float) -> None:
+        """Counts a verified piece, and waits for the throttle and until the next piece is due."""
         due = self._add_progress(moved, begun)
-        await self._yield(moved, begun)
+        await self._wait_for_throttle(moved, begun)
         await self._wait(due - trio.current_time())
 
     def _add_progress(self, moved: int, begun: float) -> float:
-        """Counts verified bytes, and returns the Trio time at which the next piece is due."""
+        """Counts verified bytes, and returns the Trio time at which the next piece is due, which in a window is now."""
         self._checkpoint.done += moved
         _VERIFIED.add(moved)
         if self._switch.scrub_window is not None:
             return begun
         return begun + self._checkpoint.spacing_seconds(moved, self._now_ms(), self._period_ms)
 
-    async def _yield(self, moved: int, begun: float) -> None:
-        """Waits as long as the throttle requires."""
+    async def _wait_for_throttle(self, moved: int, begun: float) -> None:
+        """Waits as long as the throttle requires after a piece, and counts both as working time."""
         late = self._checkpoint.late_seconds(self._now_ms(), self._period_ms)
         settings = self._switch.settings
         was_paused = self._switch.is_paused
         await self._throttle.pause(Priority.SCRUB, begun, moved=moved, late_seconds=late)
-        if self._switch.settings is settings and not was_paused:  # a pause is no working time
+        # An operator's pause is no working time, and new settings may mean that there was one.
+        if self._switch.settings is settings and not was_paused:
             self._checkpoint.note_work(trio.current_time() - begun)
 
     async def _wait(self, seconds: float) -> None:
@@ -350,16 +409,17 @@ class Scrubber:
 
         Raises _RequestedError if a new scan has been requested.
         """
-        self._check_request()  # the settings may have changed since the last wait
+        self._raise_if_requested()  # the settings may have changed since the last wait
         while True:
             await self._switch.sleep(seconds)
             await self._switch.wait_running()
-            self._check_request()
+            self._raise_if_requested()
             seconds = self._switch.closed_seconds(self._now_ms())
             if not seconds or self._checkpoint.is_serving_request:
                 return
 
-    def _check_request(self) -> None:
+    def _raise_if_requested(self) -> None:
+        """Raises _ScanRequestedError if the cluster's request for a scan is not the one that this scan serves."""
         is_known = self._switch.settings is not None
         if is_known and self._switch.scrub_request != self._checkpoint.request:
-            raise _RequestedError
+            raise _ScanRequestedError
