@@ -2,7 +2,7 @@
 
     header   128 bytes   magic, version, geometry, data id, cluster, hash of the owner, CRC
     blocks   per block   payload (64 KiB, the last one shorter) ‖ CRC32C(4, little-endian), seeded with identity
-    owner    to footer   set and row key of the register that owns the data, for a file missing from the index
+    owner    to footer   row key of the register that owns the data, for a file missing from the index
     footer   digests     16 bytes per stripe ‖ trailer (40 bytes): magic, payload bytes, stripes, CRC
 
 A block's CRC covers the data id, the position and the block number as well as the payload, so it also detects
@@ -171,7 +171,7 @@ def pack_owner(header: ShardHeader) -> bytes:
 
 
 def unpack_owner(data: bytes, data_id: bytes) -> RowKey:
-    """Returns the owner's row key and set from an owner entry. Raises ShardFormatError if it is corrupt."""
+    """Returns the owner's row key from an owner entry. Raises ShardFormatError if it is corrupt."""
     packed = data[:-CRC_BYTES]
     crc = data[-CRC_BYTES:]
     expected_crc = _CRC.pack(crc32c.crc32c(packed, crc32c.crc32c(data_id)))

@@ -263,13 +263,20 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return self.code if self.code_change is None else self.code_change.target
 
     def stored_codes(self, partition: Partition) -> list[Code]:
-        """Returns the codes that a partition's bodies may have, apart from those with fewer data shards."""
+        """Returns the codes that a partition's bodies may have, which are several while the code changes.
+
+        A body that was written during an outage has one of these widths, but fewer data shards. Its code is not listed.
+        """
         former = () if self.code_change is None else self.code_change.former
         codes = dict.fromkeys((self.code, *former))
         return [code for code in codes if code.n <= len(partition.positions)]
 
     def count_needed(self, partition: Partition, body: Code) -> int:
-        """Returns how many shards of a body must be durable (I4). One with a former code needs those of its own."""
+        """Returns how many shards of a body with the code `body` must be durable before a record refers to it (I4).
+
+        An outage gives a body fewer data shards at the same width, and such a body is judged by the store's code. A
+        body with a former code is judged by its own.
+        """
         code = self.code
         if code.n != body.n or code.k < body.k:
             code = body

@@ -56,7 +56,7 @@ class Electorate(msgspec.Struct, frozen=True):
 
 def all_vote(n: int) -> Electorate:
     """Returns the electorate in which all n drives vote."""
-    everyone = (1 << n) - 1
+    everyone = (1 << n) - 1  # the bitmap of the positions from 0 to n - 1
     quorum = Quorum(n)
     return Electorate(Group(everyone, quorum.read), (Group(everyone, quorum.accept),))
 
@@ -103,5 +103,9 @@ def data_shards(k: int, m: int, *, live: int, full: int, lost: int = 0) -> int |
 
 
 def needed_shards(body_k: int, k: int, n: int, lost: int = 0) -> int:
-    """Returns how many shards of a body with `body_k` data shards must be durable if the store has a k-of-n code."""
+    """Returns how many shards of a body with `body_k` data shards must be durable if the store has a k-of-n code.
+
+    That is one more than its data shards, and at least `fewest_shards`. After a forced recovery has abandoned `lost`
+    positions, the second limit falls to the positions that are left.
+    """
     return max(durable_shards(body_k, n), min(fewest_shards(k, n), n - lost))

@@ -115,6 +115,7 @@ def _check_resize(layout: Layout, partition: Partition, resize: Resize) -> None:
 
 
 def _find_fault(position: Position, epoch: int) -> str:
+    """Describes what is inconsistent about a position in a layout of this epoch, or returns "" if nothing is."""
     if not 1 <= position.since <= epoch:
         return f"since epoch {position.since}"
     if not 1 <= position.vote_since <= epoch:

@@ -19,6 +19,7 @@ import msgspec
 from cluster.base.ids import DriveId, PartitionId
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM, DriveRef, Position
+from cluster.layout.position_set import PositionSet
 from cluster.layout.quorum import Electorate, Group, Quorum, all_vote
 
 
@@ -30,11 +31,12 @@ class Voters(msgspec.Struct, frozen=True):
 
     def bitmap(self, drives: Collection[DriveId]) -> int:
         """Returns these drives as a bitmap over `refs`, ignoring drives that are not in it."""
-        return sum(1 << i for i, ref in enumerate(self.refs) if ref.drive in drives)
+        indexes = (index for index, ref in enumerate(self.refs) if ref.drive in drives)
+        return PositionSet.of(indexes).bitmap
 
     def members_of(self, group: Group) -> list[DriveRef]:
         """Returns the drives in one group of the electorate."""
-        return [ref for i, ref in enumerate(self.refs) if group.members >> i & 1]
+        return [self.refs[index] for index in PositionSet(group.members)]
 
 
 def voters_of(layout: Layout, partition: PartitionId) -> Voters:
@@ -49,29 +51,37 @@ def voters_of(layout: Layout, partition: PartitionId) -> Voters:
     if (resize := held.resize) is not None:
         of_both = all_vote(resize.old).accept + all_vote(resize.new).accept
         return Voters(refs, Electorate(all_vote(held.readers).read, of_both))
-    voters = sum(1 << i for i, position in enumerate(positions) if position.voting)
+    voters = PositionSet.of(number for number, position in enumerate(positions) if position.voting)
     quorum = Quorum(len(positions))
-    accept: tuple[Group, ...] = (Group(voters, quorum.accept),)
+    accept: tuple[Group, ...] = (Group(voters.bitmap, quorum.accept),)
     for number, position in enumerate(positions):
         if (partner := position.partner) is not None:
             # The partner is appended to the drives, and takes the place of this position in a second majority.
-            with_partner = voters & ~(1 << number) | 1 << len(refs)
-            accept += (Group(with_partner, quorum.accept),)
+            with_partner = (voters - PositionSet.of([number])) | PositionSet.of([len(refs)])
+            accept += (Group(with_partner.bitmap, quorum.accept),)
             refs += (partner,)
-    return Voters(refs, Electorate(Group(voters, quorum.read), accept))
+    return Voters(refs, Electorate(Group(voters.bitmap, quorum.read), accept))
 
 
 def _reduced_electorate(positions: Sequence[Position]) -> Electorate:
-    members = sum(1 << i for i, position in enumerate(positions) if position.recovery != "lost")
+    """Returns the quorums of a partition after a forced recovery, by the formulas in this module's docstring."""
+    members = PositionSet.of(
+        number for number, position in enumerate(positions) if position.recovery != "lost"
+    )
     refilling = sum(position.recovery == "refilling" for position in positions)
-    count = max(1, members.bit_count())  # no quorum is ever empty
+    count = max(1, len(members))  # no quorum is ever empty
     quorum = Quorum(len(positions))
     read = min(count, quorum.read + refilling)
     accept = min(count, quorum.accept)
-    return Electorate(Group(members, read), (Group(members, accept),))
+    return Electorate(Group(members.bitmap, read), (Group(members.bitmap, accept),))
 
 
 def _system_voters(layout: Layout) -> Voters:
+    """Returns the voters of the system registers, which are either listed in the layout or those of one partition.
+
+    While the system set changes, the drives that are coming or going are appended, and an accept also needs their
+    majority.
+    """
     if layout.system_set == SYSTEM:
         refs = layout.system
         electorate = all_vote(len(layout.system))
@@ -88,4 +98,5 @@ def _system_voters(layout: Layout) -> Voters:
 
 
 def _bitmap(everyone: tuple[DriveRef, ...], members: Iterable[DriveRef]) -> int:
-    return sum(1 << everyone.index(ref) for ref in members)
+    """Returns the `members` as a bitmap over `everyone`."""
+    return PositionSet.of(everyone.index(ref) for ref in members).bitmap

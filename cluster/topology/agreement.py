@@ -188,8 +188,10 @@ class LayoutAgreement:
             chosen = [change for change in self.current.history if change.epoch == changed.epoch]
             if not chosen:
                 raise
-            is_last = self.current.epoch == changed.epoch
-            return self.encoded == data if is_last else chosen[0] == changed.history[-1]
+            if self.current.epoch == changed.epoch:
+                return self.encoded == data
+            # A later layout is in force already, so only its history tells which change made that epoch.
+            return chosen[0] == changed.history[-1]
         await self.adopt(data)
         return True
 
@@ -220,6 +222,7 @@ class LayoutAgreement:
         return version
 
     def _inherit(self, layout: Layout) -> Layout:
+        """Returns a layout of an ancestor as that of this fork, and any other one unchanged."""
         return inherit_layout(layout, self.current.cluster, self.current.ancestors)
 
     def _check_cluster(self, layout: Layout) -> None:
@@ -229,12 +232,14 @@ class LayoutAgreement:
             )
 
     def _is_newer(self, layout: Layout) -> bool:
+        """Returns whether a layout follows the one in force. Raises LayoutConflictError if it contradicts that one."""
         self._check_cluster(layout)
         if layout.epoch == self.current.epoch and layout != self.current:
             raise LayoutConflictError(f"there are two layouts of epoch {layout.epoch}")
         return layout.epoch > self.current.epoch
 
     def _put_in_force(self, layout: Layout) -> None:
+        """Makes a layout the current one, and wakes the tasks that wait for a change."""
         before = self.current
         self.encoded = encode_layout(layout)
         self.current = layout

@@ -80,7 +80,8 @@ def interleave(
 
 
 def _alternate(groups: Sequence[Sequence[DriveRef]]) -> list[DriveRef]:
-    return [ref for around in zip_longest(*groups) for ref in around if ref is not None]
+    """Returns the first drive of each group, then the second of each, and so on."""
+    return [ref for turn in zip_longest(*groups) for ref in turn if ref is not None]
 
 
 def _survives_a_machine(sizes: Counter[str], profile: Profile) -> bool:
@@ -98,14 +99,15 @@ def _find_codes(sizes: Counter[str], wanted: Profile) -> list[Profile]:
 
 
 def _explain_uneven_spread(sizes: Counter[str], profile: Profile) -> str:
+    """Returns the message that refuses a code for machines with these numbers of drives, with the ways out."""
     ways = []
     if profile.m:
-        enough = ceil(profile.n / profile.m)
-        is_uneven = enough <= len(sizes)
+        machines_needed = ceil(profile.n / profile.m)
+        is_uneven = machines_needed <= len(sizes)
         ways.append(
             "give every machine the same number of drives"
             if is_uneven
-            else f"spread the drives evenly over {enough} machines"
+            else f"spread the drives evenly over {machines_needed} machines"
         )
     codes = _find_codes(sizes, profile)[:_CHOICES_NAMED]
     ways.append(f"take {' or '.join(map(str, codes))}")

@@ -30,22 +30,24 @@ def find_system_size(
     Drives in `down` are not eligible. With `must_move`, the best size is returned even if it is no improvement. The
     same applies after a forced recovery, when several drives are also preferred to one on a single machine.
     """
-    # It should also survive as many drives as the code does, and be readable without one of two machines, which takes
-    # an even size.
     parity = layout.target_code.m if layout.drives else 0
 
     def rate(system: Sequence[DriveRef]) -> tuple[int, ...]:
+        """Returns a key by which better system sets sort higher. Its criteria are in the order of importance."""
         survives = placement_tolerates(layout, system)
         return (
             # One zone goes before a second machine, but not before the drives that the code survives.
             survives.write_zones > 0 and survives.write_drives >= parity,
             survives.write_nodes,
+            # If the code has parity, it should survive one shared disk, and as many drives as the code does.
             min(survives.write_disks, parity, 1),
             min(survives.write_drives, parity),
+            # It should be readable without one of two machines, which takes an even size.
             min(survives.read_nodes, parity, 1),
             layout.recovery is None or len(system) > 1,
         )
 
+    # This is the rating to beat. Every system set beats (-1,).
     best = (-1,) if must_move or layout.system_forced else rate(layout.system_drives)
     best_size = None
     largest = max(_LARGEST_SIZE, 2 * parity + 1)

@@ -20,7 +20,8 @@ def depends_on_one(layout: Layout, disks: Mapping[DriveId, int]) -> bool:
     if not any(ref.drive in disks for ref in layout.all_drives()):
         return False
     survives = tolerates(as_repaired(layout), disks=disks)
-    return survives.read_disks < 1 or survives.write_disks < 1 <= survives.write_drives
+    stops_writes = survives.write_disks < 1 and survives.write_drives >= 1
+    return survives.read_disks < 1 or stops_writes
 
 
 def becomes_dependent(before: Layout, after: Layout) -> bool:

@@ -36,9 +36,9 @@ class LayoutDrives:
         self._own = own
         self._peer = peer
         self._made_for: tuple[Layout, Mapping[DriveId, Drive]] | None = None
-        self._lists: dict[PartitionId, Sequence[Drive]] = {}
-        self._positions: dict[PartitionId, Sequence[Drive]] = {}
-        self._lost: set[DriveId] = set()
+        self._members: dict[PartitionId, Sequence[Drive]] = {}
+        self._shard_drives: dict[PartitionId, Sequence[Drive]] = {}
+        self._given_up: set[DriveId] = set()
 
     def members_of(self, partition: PartitionId) -> Sequence[Drive]:
         """Returns the drives that accept the states of a partition or of the system set, as in `Voters.refs`.
@@ -46,14 +46,14 @@ class LayoutDrives:
         Raises UnavailableError if the partition is not in this node's layout yet.
         """
         layout = self._refresh()
-        drives = self._lists.get(partition)
+        drives = self._members.get(partition)
         if drives is None:
             try:
                 refs = voters_of(layout, partition).refs
             except KeyError:
                 raise UnavailableError(f"partition {partition} is not known here yet") from None
             drives = [self._find(ref, index) for index, ref in enumerate(refs)]
-            self._lists[partition] = drives
+            self._members[partition] = drives
         return drives
 
     def drives_of(self, partition: PartitionId) -> Sequence[Drive]:
@@ -61,10 +61,10 @@ class LayoutDrives:
         members = self.members_of(partition)
         if partition == SYSTEM:
             return members
-        drives = self._positions.get(partition)
+        drives = self._shard_drives.get(partition)
         if drives is None:
             drives = self._join_former(self._layout().partition(partition), members)
-            self._positions[partition] = drives
+            self._shard_drives[partition] = drives
         return drives
 
     def _join_former(self, partition: Partition, members: Sequence[Drive]) -> list[Drive]:
@@ -114,22 +114,25 @@ class LayoutDrives:
         return {ref.drive for ref in self._layout().named_drives.values() if is_dropped(ref)}
 
     def _refresh(self) -> Layout:
+        """Returns the current layout, after emptying the caches if it or this node's drives have changed."""
         layout = self._layout()
         own = self._own()
         made_for = self._made_for
         if made_for is None or made_for[0] is not layout or made_for[1] is not own:
             self._made_for = layout, own
-            self._lists.clear()
-            self._positions.clear()
-            self._lost = layout.given_up
+            self._members.clear()
+            self._shard_drives.clear()
+            self._given_up = layout.given_up
         return layout
 
     def _find(self, ref: DriveRef, position: int) -> Drive:
+        """Returns the drive for a reference, wrapped as a LostDrive if a forced recovery has given it up."""
         self._refresh()
         drive = self._connect(ref, position)
-        return LostDrive(drive) if ref.drive in self._lost else drive
+        return LostDrive(drive) if ref.drive in self._given_up else drive
 
     def _connect(self, ref: DriveRef, position: int) -> Drive:
+        """Returns a remote drive, a drive of this node, or a stand-in for one that this node no longer has."""
         if ref.node != self._me:
             return self._make_remote(self._peer(ref.node), ref.drive, position=position)
         drive = self._own().get(ref.drive)

@@ -112,6 +112,7 @@ def with_plan(layout: Layout, plan: Assignment) -> Layout:
 
 
 def _with_learner(layout: Layout, position: Position, planned: DriveId) -> Position:
+    """Returns a position whose learner is the `planned` drive, or none if it is there. A begun handover stays."""
     if position.handover == "copying":
         return position
     learner = None if planned == position.drive else layout.entries[planned].ref
@@ -156,7 +157,10 @@ def as_planned(layout: Layout, plan: Assignment) -> Layout:
 
 
 def _in_planner_order(partitions: Sequence[Partition]) -> list[Partition]:
-    """The planner splits the row i into 2i and 2i + 1, so its row numbers are the indexes with their bits reversed."""
+    """Returns the layout's partitions in the order of the rows of an Assignment.
+
+    The planner splits the row i into 2i and 2i + 1, so its row numbers are the indexes with their bits reversed.
+    """
     bits = _count_bits(partitions)
     return [partitions[_reverse(row, bits)] for row in range(len(partitions))]
 
@@ -173,4 +177,5 @@ def _count_bits(partitions: Sequence[object]) -> int:
 
 
 def _reverse(number: int, bits: int) -> int:
+    """Returns a number with its lowest `bits` bits in reverse order."""
     return int(f"{number:0{bits}b}"[::-1], 2) if bits else 0

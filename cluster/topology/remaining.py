@@ -55,12 +55,15 @@ def remaining_tolerance(
     down = placed - {drive.drive for drive in drives if drive.state in VOTING}
     full = {drive.drive for drive in drives if drive.state in FULL}
     lacking = _find_lacking(layout, drives, down) - down
-    count = partial(tolerates, layout, disks=find_shared_disks(drives), objects_only=objects_only)
-    best = count(down)
-    reads = count(down, lacking=lacking) if lacking else best
-    writes = count(down | full) if full else best
+    tolerance_without = partial(
+        tolerates, layout, disks=find_shared_disks(drives), objects_only=objects_only
+    )
+    # Reads cannot count on drives that lack shards, and writes cannot count on full ones.
+    if_complete = tolerance_without(down)
+    reads = tolerance_without(down, lacking=lacking) if lacking else if_complete
+    writes = tolerance_without(down | full) if full else if_complete
     # Enough drives respond, but too many lack shards, possibly of the same object.
-    is_unknown = reads.read_drives < 0 <= best.read_drives
+    is_unknown = reads.read_drives < 0 <= if_complete.read_drives
     if can_write is None:
         can_write = writes.write_drives >= 0
 

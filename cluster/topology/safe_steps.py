@@ -29,7 +29,9 @@ class SafeSteps:
         does not spread. A move that would harm them waits until the change has ended. At any other time, a partition
         with planned moves has one that may be next.
         """
-        return [number for equals in self.rank_moves(partition) for number in equals]
+        return [
+            number for equally_urgent in self.rank_moves(partition) for number in equally_urgent
+        ]
 
     def rank_moves(self, partition: Partition) -> list[list[int]]:
         """Returns the result of `list_moves` in groups that are equally urgent."""
@@ -59,12 +61,21 @@ class SafeSteps:
 
     @cached_property
     def _floor(self) -> Tolerance:
-        """The tolerance down to which a move may take a partition."""
+        """The tolerance down to which a move may take a partition.
+
+        It is that of the weakest partition after all planned moves, or of the weakest one now while the code changes.
+        """
         layout = self._layout
         drives = _planned_drives if layout.code_change is None else _present_drives
         return _judge(layout, drives, layout.stored_codes)
 
     def _find_moves(self, partition: Partition) -> list[list[int]]:
+        """Computes the result of `rank_moves`.
+
+        It judges the partition after each single move, for every code that its bodies may have. A move is safe unless
+        it takes the partition below both its present tolerance and the store's floor. The moves that leave the
+        partition strongest are the most urgent.
+        """
         layout = self._layout
         refs = [position.ref for position in partition.positions]
         codes = dict.fromkeys((*layout.stored_codes(partition), layout.target_code))
@@ -74,27 +85,27 @@ class SafeSteps:
                 placement_tolerates(layout, drives, code) for code in codes if code.n <= len(drives)
             ]
 
-        results = {
+        after_move = {
             number: judge([*refs[:number], position.learner, *refs[number + 1 :]])
             for number, position in enumerate(partition.positions)
             if position.learner is not None and position.learner not in refs
         }
-        before = judge(refs) if results else []
+        before = judge(refs) if after_move else []
 
         def is_safe(number: int) -> bool:
-            pairs = zip(results[number], before, strict=True)
+            pairs = zip(after_move[number], before, strict=True)
             return not any(new != old and new.falls_below(old, self._floor) for new, old in pairs)
 
         def strength(number: int) -> tuple[int, ...]:
-            after = weakest(*results[number])
+            after = weakest(*after_move[number])
             return after.read_nodes, after.read_zones, after.write_nodes, after.write_zones
 
-        ranked = sorted(results, key=strength, reverse=True)
+        ranked = sorted(after_move, key=strength, reverse=True)
         safe = list(filter(is_safe, ranked))
         # Machines alone or zones alone always allow a safe order: first the moves that even out the shards, and then
         # the others. If the two contradict each other, the least harmful move is made.
         allowed = safe if safe or layout.code_change is not None else ranked[:1]
-        return [list(equals) for _, equals in groupby(allowed, key=strength)]
+        return [list(equally_urgent) for _, equally_urgent in groupby(allowed, key=strength)]
 
 
 def judge_target_code(layout: Layout, *, is_moved: bool = False) -> Tolerance:
@@ -111,6 +122,10 @@ def _judge(
     drives_of: Callable[[Partition], Iterator[list[DriveRef]]],
     codes_of: Callable[[Partition], Sequence[Code]],
 ) -> Tolerance:
+    """Returns the weakest tolerance of any partition, with any of its lists of drives and any of its codes.
+
+    `drives_of` yields the lists of drives to judge for a partition, and `codes_of` returns the codes.
+    """
     tolerances = {
         placement_tolerates(layout, refs, code)
         for partition in layout.representatives
@@ -142,4 +157,5 @@ def _drive_after_handover(position: Position) -> DriveRef:
 
 
 def _planned_drives(partition: Partition) -> Iterator[list[DriveRef]]:
+    """Yields the drives that a partition has once its planned moves are made."""
     yield [position.learner or position.ref for position in partition.positions]

@@ -134,19 +134,23 @@ class _Needs:
     _writes: dict[frozenset[DriveRef], int] = attrs.field(init=False, factory=dict)
 
     def add_read(self, refs: Iterable[DriveRef], needed: int) -> None:
+        """Adds the threshold that reads need `needed` of these drives. Those that are down are left out."""
         left = frozenset(ref for ref in refs if ref.drive not in self._down)
         self._reads[left] = max(needed, self._reads.get(left, 0))
 
     def add_write(self, refs: Iterable[DriveRef], needed: int) -> None:
+        """Adds the threshold that writes need `needed` of these drives. Those that are down are left out."""
         left = frozenset(ref for ref in refs if ref.drive not in self._down)
         self._writes[left] = max(needed, self._writes.get(left, 0))
 
     def add_votes(self, voters: Voters) -> None:
+        """Adds the read quorum and the accept quorums of some registers."""
         self.add_read(voters.members_of(voters.electorate.read), voters.electorate.read.needed)
         for group in voters.electorate.accept:
             self.add_write(voters.members_of(group), group.needed)
 
     def add_partition(self, partition: Partition) -> None:
+        """Adds a partition's quorums, the k shards that a GET needs of each stored code, and the drives of a PUT."""
         self.add_votes(voters_of(self._layout, partition.id))
         for code in self._layout.stored_codes(partition):
             # At most one position of a partition has two holders.
@@ -158,22 +162,26 @@ class _Needs:
         self.add_write((position.ref for position in partition.positions[: code.n]), fewest)
 
     def count(self, disks: Mapping[DriveId, int] | None = None) -> Tolerance:
+        """Returns how many failures leave all thresholds met. `disks` is as in `tolerates`."""
         machines = self._layout.machines
         zones = self._layout.zones
-        disks = self._layout.index_disks if disks is None else disks
-        drives = [
+        if disks is None:
+            disks = self._layout.index_disks
+        # Each of these lists has the number for reads, and then that for writes.
+        of_drives = [
             max(-1, min(len(refs) - needed for refs, needed in thresholds.items()))
             for thresholds in (self._reads, self._writes)
         ]
-        no_zone = [min(0, count) for count in drives]
-        return Tolerance(
-            *drives,
-            *(self._count_by(lambda ref: disks.get(ref.drive, ref)) if disks else drives),
-            *self._count_by(lambda ref: machines[ref.node]),
-            *(self._count_by(lambda ref: zones[ref.node]) if zones else no_zone),
-        )
+        of_disks = self._count_by(lambda ref: disks.get(ref.drive, ref)) if disks else of_drives
+        of_machines = self._count_by(lambda ref: machines[ref.node])
+        if zones:
+            of_zones = self._count_by(lambda ref: zones[ref.node])
+        else:  # the store is a single zone, whose loss it never survives
+            of_zones = [min(0, count) for count in of_drives]
+        return Tolerance(*of_drives, *of_disks, *of_machines, *of_zones)
 
     def _count_by(self, domain_of: Callable[[DriveRef], Hashable]) -> list[int]:
+        """Returns how many failure domains reads can lose, and how many writes can."""
         return [
             min(_count_losses(map(domain_of, refs), needed) for refs, needed in thresholds.items())
             for thresholds in (self._reads, self._writes)

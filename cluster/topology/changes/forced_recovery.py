@@ -121,11 +121,13 @@ def _partition_ids(layout: Layout) -> list[PartitionId]:
 
 
 def _can_read(layout: Layout, partition: PartitionId, survivors: Survivors) -> bool:
+    """Returns whether the intact survivors are a read quorum of a partition."""
     voters = voters_of(layout, partition)
     return voters.electorate.read.is_met(voters.bitmap(survivors.intact))
 
 
 def _can_write(layout: Layout, partition: PartitionId, survivors: Survivors) -> bool:
+    """Returns whether the intact survivors can choose a value in a partition, which takes promises and accepts."""
     voters = voters_of(layout, partition)
     has_accepts = voters.electorate.have_accepted(voters.bitmap(survivors.intact))
     return has_accepts and _can_read(layout, partition, survivors)
@@ -151,6 +153,7 @@ def _find_stalled(layout: Layout, survivors: Survivors) -> list[PartitionId]:
 
 
 def _refuse_needless(layout: Layout, survivors: Survivors) -> None:
+    """Raises LayoutRefusedError if no write quorum is lost, or if ordinary replacements of drives can restore all."""
     # A partition that has lost all its drives in an earlier recovery only needs new ones.
     empty = {
         partition.id
@@ -201,7 +204,11 @@ def _force_partition(
     recovery: Recovery,
     stalled: Collection[int],
 ) -> Partition:
-    """Abandons the dead drives of a partition. If it has lost nothing and is not `stalled`, it keeps its quorums."""
+    """Returns a partition as it is in the forced layout, without a resize or a handover.
+
+    If it has lost nothing and is not `stalled`, it keeps its quorums. Otherwise only its intact voters go on voting.
+    Its other surviving drives are marked as refilling, and the dead ones as lost.
+    """
     is_working = partition.id not in stalled and _can_write(layout, partition.id, survivors)
     partition = _end_resize(partition)
     ended = tuple(_end_handover(position, survivors, recovery) for position in partition.positions)

@@ -111,4 +111,5 @@ def finished(
         floor_ms = max(floors[position.drive] for position in positions)
     else:
         raise NotAdoptedError(f"too few of the drives that held {target} respond: {STALL_REMEDY}")
+    # A floor above 0 also marks the position as handed over (see Position.was_handed_over).
     return replace(new, handover="", handover_since=0, floor_ms=max(floor_ms, 1))

@@ -136,6 +136,11 @@ def find_fallback(position: Position) -> DriveRef | None:
 def _check_replacement(
     layout: Layout, target: PositionRef, new: DriveRef, *, accept_data_loss: bool, force: bool
 ) -> None:
+    """Raises LayoutRefusedError unless the drive `new` can take over a position whose drive is dead.
+
+    The new drive must have no other part in the partition, and enough voters must remain for it to copy the rows.
+    `force` allows more than m positions on one machine, and `accept_data_loss` fewer than k complete ones.
+    """
     others = _others(layout, target)
     old = position_at(layout, target)
     if new != find_fallback(old):
@@ -254,19 +259,19 @@ def activated(layout: Layout, target: PositionRef, evidence: Evidence) -> Positi
             "wait for its sync"
         )
     voted = _voters_before(layout, target)
-    fenced = voted.intersection(synced)
+    with_ceilings = voted.intersection(synced)
     # Then the ceilings. Fewer do if all other drives are gone, since none is left to accept an old proposal.
     not_copied = (voted | other_voters).difference(synced)
-    if len(fenced) < quorum.accept and not not_copied.issubset(evidence.gone):
+    if len(with_ceilings) < quorum.accept and not not_copied.issubset(evidence.gone):
         raise NotSyncedError(
-            f"{target} has the ceilings of {len(fenced)} of the drives that voted with the previous one, and needs "
-            f"those of {quorum.accept}, or of all that are not gone: {STALL_REMEDY}"
+            f"{target} has the ceilings of {len(with_ceilings)} of the drives that voted with the previous one, "
+            f"and needs those of {quorum.accept}, or of all that are not gone: {STALL_REMEDY}"
         )
     # Last, the epoch.
-    hold = sum(evidence.holds(drive, old.vote_since) for drive in voted)
-    if hold < quorum.accept:
+    adopted = sum(evidence.holds(drive, old.vote_since) for drive in voted)
+    if adopted < quorum.accept:
         raise NotAdoptedError(
-            f"{hold} of the drives that voted in partition {target.partition} before epoch {old.vote_since} "
+            f"{adopted} of the drives that voted in partition {target.partition} before epoch {old.vote_since} "
             f"hold it, and {quorum.accept} must: {STALL_REMEDY}"
         )
     return replace(old, voting=True, vote_since=layout.epoch + 1, floor_ms=0)
@@ -289,14 +294,18 @@ def completed(layout: Layout, target: PositionRef) -> Position:
 
 
 def _voters_before(layout: Layout, target: PositionRef) -> set[DriveId]:
-    """Returns the drives that certainly voted in the last epoch in which this position voted."""
-    mine = position_at(layout, target)
-    voted = {mine.previous.drive} if mine.previous is not None else set()
+    """Returns the drives that certainly voted in the last epoch in which this position voted.
+
+    These are the position's previous drive, the other drives that have voted since before then, and the previous drives
+    of the positions that lost their votes at the same time or later.
+    """
+    position = position_at(layout, target)
+    voted = {position.previous.drive} if position.previous is not None else set()
     for other in _others(layout, target):
         if other.voting:
-            if other.vote_since < mine.vote_since:
+            if other.vote_since < position.vote_since:
                 voted.add(other.drive)
-        elif other.vote_since >= mine.vote_since and other.previous is not None:
+        elif other.vote_since >= position.vote_since and other.previous is not None:
             voted.add(other.previous.drive)
     return voted
 
@@ -345,6 +354,7 @@ def _quorum_of(layout: Layout, target: PositionRef) -> Quorum:
 
 
 def _others(layout: Layout, target: PositionRef) -> list[Position]:
+    """Returns the other positions of the partition of `target`."""
     position_at(layout, target)  # raises if there is no such position
     positions = layout.partition(target.partition).positions
     return [other for number, other in enumerate(positions) if number != target.position]
@@ -384,6 +394,7 @@ def _count_on_machine(layout: Layout, target: PositionRef, node: NodeId) -> int:
 
 
 def _require_spread(layout: Layout, target: PositionRef, new: DriveRef, *, force: bool) -> None:
+    """Raises TooManyPositionsError if the drive's machine would hold more than m positions, unless `force` is set."""
     if not force and exceeds_machine_limit(layout, target, new.node):
         suitable = [
             name_of(layout, entry.node)

@@ -58,6 +58,7 @@ def revoke_nodes(
 
 
 def _describe_loss(layout: Layout, leaving: set[DriveId], absent: set[DriveId]) -> str:
+    """Describes the quorum or the rebuild that would fail without the `leaving` and `absent` drives, or returns ""."""
     for partition in (SYSTEM, *(partition.id for partition in layout.representatives)):
         voters = voters_of(layout, partition)
         gone = voters.bitmap(leaving | absent)

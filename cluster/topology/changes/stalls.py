@@ -23,6 +23,7 @@ def find_stalled_partitions(
 
     `gone` is as in Evidence.
     """
+    # A step is stalled if it is refused even with the best evidence that these drives could ever give.
     best = Evidence(
         epochs=dict.fromkeys(answering, layout.epoch),
         synced=dict.fromkeys(answering, answering),

@@ -158,14 +158,14 @@ def switch_system_set(layout: Layout, evidence: Evidence) -> Layout:
         raise WrongStepError("the cluster's configuration is not moving: begin that first")
     old = layout.system_drives
     needed = len(old) if layout.system_forced else Quorum(len(old)).read
-    known = {ref.drive for ref in old}
+    old_drives = {ref.drive for ref in old}
     for ref in layout.system_next:
         copied = {
             drive
-            for drive in known.intersection(evidence.synced.get(ref.drive, ()))
+            for drive in old_drives.intersection(evidence.synced.get(ref.drive, ()))
             if evidence.epochs.get(drive, 0) >= layout.system_since
         }
-        held = copied | known.intersection([ref.drive])
+        held = copied | old_drives.intersection([ref.drive])  # an old drive has its own rows
         if len(held) < needed:
             raise NotSyncedError(
                 f"drive {ref.drive.hex()} has the system registers of {len(held)} drives, and needs those of "
@@ -211,9 +211,10 @@ def finish_system_change(layout: Layout, evidence: Evidence) -> Layout:
 
 
 def _require_epoch(old: Collection[DriveRef], epoch: int, evidence: Evidence) -> None:
-    hold = sum(evidence.holds(ref.drive, epoch) for ref in old)
+    """Raises NotAdoptedError unless a majority of the `old` drives can no longer vote before `epoch`."""
+    adopted = sum(evidence.holds(ref.drive, epoch) for ref in old)
     needed = Quorum(len(old)).accept
-    if hold < needed:
+    if adopted < needed:
         raise NotAdoptedError(
-            f"{hold} of the old system drives hold epoch {epoch}, and {needed} must: {STALL_REMEDY}"
+            f"{adopted} of the old system drives hold epoch {epoch}, and {needed} must: {STALL_REMEDY}"
         )

@@ -68,10 +68,12 @@ def assign(disks: Sequence[Disk], present: Assignment, leaving: Sequence[Disk] =
 
 
 def _group(domains: Domains, row: Sequence[bytes]) -> DiskGroup:
+    """Returns the numbers of the disks in a row of an assignment, without the drives that `domains` does not have."""
     return DiskGroup(domains.index[drive] for drive in row if drive in domains.index)
 
 
 def _demand(domains: Domains, present: Assignment, groups: Sequence[DiskGroup]) -> Demand:
+    """Returns the positions that the disks must hold without a further split, and how many each of them holds now."""
     return Demand(
         n=present.n,
         rule=domains.rule(present.k, present.m),
@@ -91,15 +93,19 @@ def _splits(domains: Domains, demand: Demand) -> Iterator[Demand]:
 
 
 def _balance(domains: Domains, demand: Demand, shares: Sequence[float]) -> PositionQuotas:
-    """Returns the quotas of the coarsest split that is nearly as good as any, and leaves no more disks empty."""
+    """Returns the quotas of the coarsest split that is nearly as good as any, and leaves no more disks empty.
+
+    `shares` are the ideal loads of the disks. A split is better if its fullest disk, the *peak*, is less full. Finer
+    splits are tried until one comes close to the ideal peak and uses all disks.
+    """
     ideal = ideal_peak(domains, shares)
     options = [balanced_quotas(domains, demand, shares)]
-    enough = ideal * MIN_SPLIT_GAIN
+    acceptable_peak = ideal * MIN_SPLIT_GAIN
     for finer in _splits(domains, demand):
-        if options[-1].peak() <= enough and all(options[-1].counts):
+        if options[-1].peak() <= acceptable_peak and all(options[-1].counts):
             break
         options.append(balanced_quotas(domains, finer, shares))
-        enough = ideal * MIN_GAIN
+        acceptable_peak = ideal * MIN_GAIN
     lowest = min(option.peak() for option in options)
     good = [
         option
@@ -128,7 +134,10 @@ def _split_and_place(quotas: PositionQuotas, groups: Sequence[DiskGroup]) -> lis
 def _seat_all(
     domains: Domains, sites: Domains, present: Assignment, groups: Sequence[DiskGroup]
 ) -> Assignment:
-    """Orders the disks of each group, which `domains` numbers. `sites` also has the disks that are leaving."""
+    """Returns the assignment in which each partition has the disks of its group, each at a certain position.
+
+    The groups number the disks as `domains` does. `sites` also has the disks that are leaving.
+    """
     rows = []
     for row, group in zip(present.split_to(len(groups)), groups, strict=True):
         drives = [domains.disks[disk].id for disk in group]

@@ -54,6 +54,7 @@ def advise_code(disks: Sequence[Disk], k: int, m: int) -> tuple[Rating, Rating] 
 
 
 def _rate(domains: Domains, k: int, m: int) -> Rating:
+    """Returns what the code k+m would survive on these disks, and its usable space, if it were placed ideally."""
     n = k + m
     unplaced = Assignment(k, m, ((b"",) * n,))
     losses = n - max(drives_needed(unplaced))
@@ -65,13 +66,14 @@ def _rate(domains: Domains, k: int, m: int) -> Rating:
 
 
 def _is_better(other: Rating, now: Rating) -> bool:
+    """Returns whether the code `other` should be advised instead of the present one, by the rule of `advise_code`."""
     if any(new < old for new, old in zip(other.safety, now.safety, strict=True)):
         return False
     if now.survives_a_zone and not other.survives_a_zone:
         return False
     is_safer = other.safety > now.safety
     if other.safety.survives_a_machine > now.safety.survives_a_machine or not now.safety.drives:
-        return is_safer
+        return is_safer  # whatever space it costs
     if now.has_spare and not other.has_spare and now.safety.drives > 1:
         return False
     return other.usable_bytes >= now.usable_bytes * (_ROUNDING if is_safer else _WORTHWHILE)

@@ -107,6 +107,7 @@ def too_few_drives(disks: Sequence[Disk], assignment: Assignment) -> Shortage | 
 
 
 def _interleave(disks: Sequence[Disk]) -> list[Disk]:
+    """Sorts disks so that the first of each machine come first, then the second of each, and so on."""
     seen: Counter[bytes] = Counter()
     rank = {}
     for disk in sorted(disks, key=lambda disk: disk.id):
@@ -116,11 +117,13 @@ def _interleave(disks: Sequence[Disk]) -> list[Disk]:
 
 
 def _number(names: Iterable[Hashable]) -> list[int]:
+    """Replaces each name by a number. Equal names get the same one, counting from 0 in the order of appearance."""
     numbers: dict[Hashable, int] = {}
     return [numbers.setdefault(name, len(numbers)) for name in names]
 
 
 def _members(domain_of: Sequence[int]) -> list[list[int]]:
+    """Returns the disks of each domain, given the domain of each disk."""
     members: list[list[int]] = [[] for _ in set(domain_of)]
     for disk, domain in enumerate(domain_of):
         members[domain].append(disk)

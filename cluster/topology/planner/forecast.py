@@ -47,9 +47,9 @@ def moved_share(before: Assignment, after: Assignment) -> float:
 def drives_needed(assignment: Assignment) -> tuple[int, int]:
     """Returns how many drives of a partition a read needs, and how many a write needs, for data and metadata."""
     quorum = Quorum(assignment.n)
-    return max(assignment.k, quorum.read), max(
-        fewest_live_for_a_put(assignment.k, assignment.m), quorum.accept
-    )
+    for_read = max(assignment.k, quorum.read)
+    for_write = max(fewest_live_for_a_put(assignment.k, assignment.m), quorum.accept)
+    return for_read, for_write
 
 
 def shortage(
@@ -74,6 +74,7 @@ def shortage(
 
 
 def _too_few_domains(domains: Domains, assignment: Assignment, keep: Tolerance) -> Shortage | None:
+    """Returns the machines or zones that are missing for the code to survive what `keep` does, or None."""
     n = assignment.n
 
     def limit(*losses: int) -> int:

@@ -32,7 +32,11 @@ def place(
     groups: Sequence[DiskGroup],
     quotas: Sequence[DiskQuota],
 ) -> list[DiskGroup]:
-    """Returns n disks for each partition."""
+    """Returns n disks for each partition, which obey the rule and differ little from its present `groups`.
+
+    After the greedy pass, one search after another relieves the disks that are above the upper bound of their quota,
+    and then fills those that are below the lower bound.
+    """
     board = _Board(domains, rule, groups)
     _Greedy(board, n, quotas).run()
     held = board.held
@@ -50,7 +54,10 @@ def place(
 
 
 class _Board:
-    """The disks of each partition, and the partitions of each disk."""
+    """The disks of each partition (`groups`), and the partitions of each disk (`held`), as the moves change them.
+
+    `origin` keeps the groups from before the first move. A group is *lawful* if it obeys the rule.
+    """
 
     def __init__(self, domains: Domains, rule: Rule, groups: Sequence[DiskGroup]) -> None:
         self.domains = domains
@@ -63,6 +70,7 @@ class _Board:
                 self.held[disk][partition] = None
 
     def put(self, partition: int, group: DiskGroup) -> None:
+        """Gives a partition another group of disks."""
         for disk in self.groups[partition] - group:
             del self.held[disk][partition]
         for disk in group - self.groups[partition]:
@@ -70,6 +78,7 @@ class _Board:
         self.groups[partition] = group
 
     def admits(self, group: DiskGroup, disk: int) -> bool:
+        """Returns whether a disk may join a group, which it may if its machine and its zone can take another shard."""
         machines, zones = self.domains.full(group, self.rule)
         return not (
             disk in group
@@ -94,6 +103,7 @@ class _Greedy:
         self._neediest = [sorted(map(self._rank, disks)) for disks in board.domains.zones]
 
     def run(self) -> None:
+        """Chooses a new group for the partitions of each present one, and puts them on the board."""
         board = self._board
         alike: dict[DiskGroup, list[int]] = {}
         for partition, group in enumerate(board.groups):
@@ -111,9 +121,11 @@ class _Greedy:
                     heapq.heappush(self._neediest[board.domains.zone_of[disk]], self._rank(disk))
 
     def _is_lawful(self, group: DiskGroup) -> bool:
+        """Returns whether a group has n disks and obeys the rule."""
         return len(self._lawful_part(group)) == self._n
 
     def _surplus(self, disk: int) -> int:
+        """Returns by how many positions a disk is above its target. It is negative below the target."""
         return len(self._board.held[disk]) - self._quotas[disk].target
 
     def _rank(self, disk: int) -> tuple[int, bool, int]:
@@ -121,10 +133,16 @@ class _Greedy:
         return self._surplus(disk), len(self._board.held[disk]) >= self._quotas[disk].most, disk
 
     def _can_repeat(self, group: DiskGroup, chosen: DiskGroup) -> bool:
+        """Returns whether another partition can move from `group` to `chosen` without taking a disk past its target."""
         donors_have_more = all(self._surplus(disk) > 0 for disk in group - chosen)
         return donors_have_more and all(self._surplus(disk) < 0 for disk in chosen - group)
 
     def _choose(self, origin: DiskGroup) -> DiskGroup:
+        """Returns the new group for a partition that is on the disks `origin`.
+
+        It drops the disks that break the rule, and fills the group up to n. Each disk above its target is then
+        exchanged for one below, if one may join.
+        """
         group = self._lawful_part(origin)
         donors = sorted(group & self._donors, key=self._rank, reverse=True)
         while len(group) < self._n:
@@ -147,7 +165,11 @@ class _Greedy:
         return kept
 
     def _receiver(self, group: DiskGroup, *, needy: bool) -> int | None:
-        """Returns the disk that may join the group and is furthest below its target. If `needy`, it must be below."""
+        """Returns the disk that may join the group and is furthest below its target. If `needy`, it must be below.
+
+        Each zone has a heap of its disks by `_rank`. A disk gets a new entry whenever its rank changes, and the
+        outdated ones are discarded here. Returns None if no disk qualifies.
+        """
         domains = self._board.domains
         machines, zones = domains.full(group, self._board.rule)
         # This is the rank to beat. Its disk, -1, stands for none.
@@ -174,7 +196,7 @@ class _Path:
     disk: int
     cost: int  # the change in the number of positions that are not where they were
     groups: dict[int, DiskGroup]  # the partitions that it changes
-    passed: DiskGroup
+    passed: DiskGroup  # the disks that it has visited
 
 
 class _Search:
@@ -211,12 +233,20 @@ class _Search:
         return False
 
     def _reach(self, path: _Path) -> None:
+        """Queues a path to be extended in two ways, each at the cost that it will have then.
+
+        Its last disk can pass on a position that has moved there, which is free, or one that it had before.
+        """
         self._cost[path.disk] = path.cost
         heapq.heappush(self._queue, (path.cost, next(self._order), True, path))
         heapq.heappush(self._queue, (path.cost + 1, next(self._order), False, path))
 
     def _extend(self, path: _Path, *, moved: bool) -> Iterator[_Path]:
-        """Yields the paths that pass on a position of the last disk, which has `moved` there or has not."""
+        """Yields the paths that are one step longer, because the last disk passes one of its positions on.
+
+        With `moved`, that is a position which has moved to this disk, and otherwise one that it had from the start. The
+        position goes back to a disk that has given it up, which saves a move, or to one that no path has reached yet.
+        """
         board = self._board
         cost = path.cost + (not moved)
         tried = set()

@@ -103,9 +103,11 @@ class PositionQuotas:
                 self.fed.add(disk)
 
     def _load(self, disk: int) -> int:
+        """Returns the load of the positions on a disk, in the unit of `Demand.size`."""
         return self.counts[disk] * self.demand.size
 
     def _fill(self, disk: int, extra_load: int = 0) -> float:
+        """Returns a disk's load, with `extra_load` added, for each byte of its capacity."""
         return (self._load(disk) + extra_load) / self.domains.capacity[disk]
 
     def _add(self, disk: int, count: int) -> None:

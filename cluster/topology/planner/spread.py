@@ -31,6 +31,7 @@ def keep_spread(domains: Domains, assignment: Assignment, groups: Collection[Dis
             return False
         return usable_bound(strict, assignment) >= needed
 
+    # For machines and then for zones, take the lowest free limit that the present groups obey.
     kept = Rule(per_machine=n, per_zone=n)
     for field, domain_of in ("per_machine", domains.machine_of), ("per_zone", domains.zone_of):
         by_group = (Counter(domain_of[disk] for disk in group) for group in groups)
