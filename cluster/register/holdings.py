@@ -21,6 +21,7 @@ from cluster.register.partitions import family_of, partition_of
 from cluster.register.records import Part
 
 TAG_SHIFT = 8  # the flags of a row are below its tag
+TAG_BITS = -1 << TAG_SHIFT  # the mask that selects the tag from the stored flags
 
 
 class DriveRole(enum.Enum):

@@ -11,7 +11,7 @@ import msgspec
 
 from cluster.base.ids import RowKey, UploadId
 from cluster.engine.index.rows import HeadRow, unpack_bodies
-from cluster.register.holdings import TAG_SHIFT
+from cluster.register.holdings import TAG_BITS
 from cluster.register.messages import CHOSEN
 from cluster.register.records import BodyId, Register, Version, decode_state
 
@@ -134,7 +134,7 @@ def decode_row(head: HeadRow | None, data: Mapping[int, bytes], flags: int = 0) 
 
     `data` holds any bodies that were read along with the row, by rowid. `flags` are those of a corrupt row.
     """
-    tag = (flags if head is None else head.flags) >> TAG_SHIFT << TAG_SHIFT
+    tag = (flags if head is None else head.flags) & TAG_BITS
     if head is None:
         return Row(None, {}, 0, 0, tag)
     try:

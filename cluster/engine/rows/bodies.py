@@ -17,20 +17,25 @@ class RowBodies:
     def __init__(
         self, commits: GroupCommit, reads: GroupRead, cache: RowCache, *, last: int
     ) -> None:
+        """`last` is the highest rowid that the body table has used."""
         self._commits = commits
         self._reads = reads
         self._cache = cache
         self._next = last + 1
-        self._corrupt: dict[int, None] = {}  # rowids, oldest first; a forgotten one is found again
+        # The rowids of corrupt bodies, oldest first. One that is dropped from here is detected again at its next read.
+        self._corrupt: dict[int, None] = {}
 
     def mark_corrupt(self, rowid: int) -> None:
-        """Makes the next write of its register replace a body. The fault may pass, so it is not deleted (I38)."""
+        """Notes that a body row is corrupt, so that the next write of its register replaces it.
+
+        The row is not deleted now, because the fault may be transient and this may be the last copy (I38).
+        """
         self._corrupt[rowid] = None
         if len(self._corrupt) > MISSING_ROWS_KEPT:
             del self._corrupt[next(iter(self._corrupt))]
 
     def list_intact(self, row: Row) -> Collection[BodyId]:
-        """Returns the bodies of a row that need not be sent to the drive."""
+        """Returns the ids of the bodies that the drive has for a row, without those that are known to be corrupt."""
         if not self._corrupt:
             return row.body_rowids
         return {body for body, rowid in row.body_rowids.items() if rowid not in self._corrupt}
@@ -50,12 +55,13 @@ class RowBodies:
             then(data)
             return
 
-        def on_read(read: bytes | None, _: str) -> None:
-            if read is not None and body not in row.body_data and self._cache.get(key) is row:
-                row.body_data[body] = read
-                self._cache.charge(row, len(read))
+        def on_read(stored: bytes | None, _: str) -> None:
+            # The row may have left the cache during the read, or another read may have loaded the body.
+            if stored is not None and body not in row.body_data and self._cache.get(key) is row:
+                row.body_data[body] = stored
+                self._cache.charge(row, len(stored))
                 self._cache.trim(self._commits.durable)
-            then(read)
+            then(stored)
 
         self._reads.submit(lambda index: index.body(rowid), on_read)
 
@@ -69,16 +75,19 @@ class RowBodies:
         for version in write.register.state.versions:
             body = version.body
             if body is not None and body.id not in rowids and body.id in write.message.bodies:
-                data = row.body_data[body.id] = write.message.bodies[body.id]
-                rowid = rowids[body.id] = self.new_rowid()
+                data = write.message.bodies[body.id]
+                rowid = self.new_rowid()
+                row.body_data[body.id] = data
+                rowids[body.id] = rowid
                 self._commits.batch.bodies[rowid] = data
 
     def _drop_corrupt(self, row: Row, write: WriteRow) -> None:
         """Drops the corrupt bodies that the write supplies, or that its state does not need."""
-        kept = write.register.state.body_ids().difference(write.message.bodies)
+        needed_but_not_supplied = write.register.state.body_ids().difference(write.message.bodies)
         for body, rowid in list(row.body_rowids.items()):
-            if rowid in self._corrupt and body not in kept:
-                del self._corrupt[rowid], row.body_rowids[body]
+            if rowid in self._corrupt and body not in needed_but_not_supplied:
+                del self._corrupt[rowid]
+                del row.body_rowids[body]
                 row.body_data.pop(body, None)
                 self._drop(rowid)
 
@@ -91,7 +100,8 @@ class RowBodies:
             body = version.body
             if body is None or body.id not in write.drop_bodies:
                 continue
-            if body.count:
+            is_part_list = body.count > 0
+            if is_part_list:
                 row.has_old_lists = True
                 row.old_lists += ((version, row.body_rowids[body.id]),)
             elif body.id in row.body_rowids:
@@ -104,15 +114,16 @@ class RowBodies:
         The data of lists that were replaced before a restart is not collected here. The scan for unreferenced shards
         finds it later.
         """
-        left = row.body_rowids.keys() - chosen.body_ids()
-        still_needed = {rowid for _, rowid in row.old_lists}
+        unreferenced = row.body_rowids.keys() - chosen.body_ids()
+        # SupersededData has yet to read these lists to find their parts, and deletes them afterwards.
+        still_to_read = {rowid for _, rowid in row.old_lists}
         row.has_old_lists = False
-        for body in left:
+        for body in unreferenced:
             rowid = row.body_rowids.pop(body)
             row.body_data.pop(body, None)
-            if rowid not in still_needed:
+            if rowid not in still_to_read:
                 self._commits.batch.drop_bodies.add(rowid)
-        return bool(left)
+        return bool(unreferenced)
 
     def drop_all(self, row: Row) -> None:
         """Drops all bodies of a row that is being deleted."""
@@ -120,6 +131,7 @@ class RowBodies:
             self._drop(rowid)
 
     def _drop(self, rowid: int) -> None:
+        """Deletes a body row in the open batch. One that this batch was to insert is simply not inserted."""
         batch = self._commits.batch
         if batch.bodies.pop(rowid, None) is None:
             batch.drop_bodies.add(rowid)

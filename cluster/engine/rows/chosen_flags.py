@@ -22,23 +22,24 @@ class ChosenFlags:
     def __init__(self, commits: GroupCommit) -> None:
         self._commits = commits
         self._rows: dict[RowKey, Row] = {}
-        self._idle = trio.lowlevel.ParkingLot()
-        self._due = trio.lowlevel.ParkingLot()  # `write_soon`, while it waits for a commit
-        self._holds_dead = False
+        # `write_soon` parks first until there are flags, and then until a row is written.
+        self._awaiting_flags = trio.lowlevel.ParkingLot()
+        self._awaiting_commit = trio.lowlevel.ParkingLot()
+        self._has_queued_dead = False  # one of `_rows` is a deleted object
         self._dead_seq = 0  # the last batch with the flag of a deleted object
 
     @property
     def has_dead(self) -> bool:
         """Whether the flag of a deleted object is not yet durable, so that a listing could not skip its row."""
-        return self._holds_dead or self._dead_seq > self._commits.durable
+        return self._has_queued_dead or self._dead_seq > self._commits.durable
 
     def add(self, key: RowKey, row: Row) -> None:
         """Queues the flag of a chosen row. The row stays in the cache until the flag is durable."""
         row.lacks_flag = True
         if row.register is not None and row.register.state.live is None:
-            self._holds_dead = True
+            self._has_queued_dead = True
         if not self._rows:
-            self._idle.unpark_all()
+            self._awaiting_flags.unpark_all()
         self._rows[key] = row
         if len(self._rows) >= FLAGS_COLLECTED:
             self.write()
@@ -52,25 +53,28 @@ class ChosenFlags:
     async def write_soon(self, seconds: float) -> None:
         """Waits for flags, and writes them with the next row, or after `seconds`. A lone PUT thus costs one commit."""
         while not self._rows:
-            await self._idle.park()
+            await self._awaiting_flags.park()
         with trio.move_on_after(seconds):
-            await self._due.park()
+            await self._awaiting_commit.park()
             return
         self.write()
 
     def write_if_due(self) -> None:
-        """Adds the flags of `write_soon` to the open batch, which the caller is going to commit."""
-        if self._due:
-            self._due.unpark_all()
+        """Adds the pending flags to the open batch if `write_soon` is waiting for a commit that can carry them.
+
+        The caller must be about to commit that batch.
+        """
+        if self._awaiting_commit:
+            self._awaiting_commit.unpark_all()
             self.write()
 
     def write(self) -> None:
         """Adds all pending flags to the open batch."""
-        if self._holds_dead and self._rows:
+        if self._has_queued_dead and self._rows:
             self._dead_seq = self._commits.seq
         rows = self._rows
         self._rows = {}
-        self._holds_dead = False
+        self._has_queued_dead = False
         for row in rows.values():
             row.lacks_flag = False
             row.flag_seq = self._commits.seq

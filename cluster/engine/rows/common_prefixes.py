@@ -31,37 +31,40 @@ def roll_up(
 
     Returns the rows and the next cursor, which is None at the end of the range. It seeks past a large prefix, which
     thus costs about one page of the index, and reads small prefixes and plain keys in bulk.
+
+    `delimiter` is searched for after the first `prefix_len` bytes of a row key. The page has at most `limit` rows, and
+    ends early when `has_time` returns False.
     """
     listed: list[ScanRow] = []
     cursor: RowKey | None = start
-    seen = 0
-    count = _FIRST_ROWS
-    while cursor is not None and len(listed) < limit and seen < ROWS_SEEN:
-        count = min(count, _PAGE_ROWS, ROWS_SEEN - seen)
-        page, cursor = scan(cursor, stop, count)
-        seen += count
-        skip_to = b""
-        used = 0
+    rows_requested = 0
+    read_size = _FIRST_ROWS
+    while cursor is not None and len(listed) < limit and rows_requested < ROWS_SEEN:
+        read_size = min(read_size, _PAGE_ROWS, ROWS_SEEN - rows_requested)
+        page, cursor = scan(cursor, stop, read_size)
+        rows_requested += read_size
+        skip_to = b""  # the rows before this key belong to a common prefix that is listed already
+        not_skipped = 0
         for row in page:
             if row.row < skip_to:
                 continue
-            used += 1
+            not_skipped += 1
             if len(listed) == limit:
                 return listed, row.row
-            cut = row.row.find(delimiter, prefix_len)
-            if cut < 0:
+            delimiter_offset = row.row.find(delimiter, prefix_len)
+            if delimiter_offset < 0:
                 listed.append(row)
             elif _may_be_live(row):
                 listed.append(replace(row, rolled_up=True))
-                end = successor(row.row[: cut + len(delimiter)])
-                if end is None:
+                prefix_end = successor(row.row[: delimiter_offset + len(delimiter)])
+                if prefix_end is None:  # no key sorts after this prefix
                     return listed, None
-                skip_to = end
+                skip_to = prefix_end
         if cursor is not None and cursor < skip_to:
             cursor = RowKey(skip_to)
         if not has_time():
             break
-        count = _plan_next_read(count, len(page), used)
+        read_size = _plan_next_read(read_size, len(page), not_skipped)
     return listed, cursor
 
 

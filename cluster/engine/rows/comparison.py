@@ -52,7 +52,7 @@ from cluster.register.anti_entropy import (
     SyncPage,
     SyncRow,
 )
-from cluster.register.holdings import TAG_SHIFT, DriveRole, Holdings
+from cluster.register.holdings import TAG_BITS, DriveRole, Holdings
 from cluster.register.keys import bucket_of, is_part
 from cluster.register.messages import Done, Failed, Learn, Reply, ReplyTo, Withdraw
 from cluster.register.partitions import key_space_of
@@ -61,6 +61,7 @@ from cluster.register.records import BOTTOM, BodyId
 _PURGED_BUDGET = 16 << 20  # bytes for tracking purged rows; older purges share one batch number
 _PURGE_BYTES = 200  # memory per tracked row, without its key
 _ROWS_AT_A_TIME = 64
+_ROW_OVERHEAD_BYTES = 64  # what a row adds to a page besides its key, state and bodies
 _UNDECIDED_SCAN = "undecided"
 # One search for undecided rows makes so many reads of so many rows, which is about 1 MiB of the index.
 _SEARCH_READS = 64
@@ -107,14 +108,15 @@ class RowComparison:
         self._commits = commits
         self._reads = reads
         self._pages = IndexPages(acceptor.control, reads)
-        self._searched_for: int | None = None  # `undecided.left_out` when the last search began
+        # The value of `undecided.left_out` when the last search for undecided rows began.
+        self._left_out_at_search: int | None = None
         self._purged: OrderedDict[RowKey, int] = OrderedDict()  # row -> batch that purged it
         self._purged_bytes = 0
         self._last_other_purge = commits.durable  # no row outside `_purged` was deleted later
 
     def handle(self, request: AntiEntropyRequest, reply: ReplyTo) -> Withdraw | None:
         """Handles one message, and replies once the state that the reply reflects is durable."""
-        refusal = self._refuse(request)
+        refusal = self._find_refusal(request)
         if refusal is not None:
             reply(refusal)
             return None
@@ -142,8 +144,9 @@ class RowComparison:
         return None
 
     def _show_page(self, request: PageRequest, reply: ReplyTo) -> Withdraw | None:
+        """Replies with the requested page, after the wait for the chosen flags. The result withdraws the read."""
         holdings = self._acceptor.holdings
-        if refusal := self._refuse(request):  # the layout has changed meanwhile
+        if refusal := self._find_refusal(request):  # the layout has changed meanwhile
             reply(refusal)
             return None
         if isinstance(request, Sync):
@@ -152,18 +155,26 @@ class RowComparison:
             return self._rows.hints.show(request, holdings, reply, self._note_undecided)
         return self._pages.show(request, holdings, reply)
 
-    def _refuse(self, request: AntiEntropyRequest) -> Reply | None:
+    def _find_refusal(self, request: AntiEntropyRequest) -> Reply | None:
+        """Returns the reply that refuses a request, or None if the drive may serve it.
+
+        Every request must have the drive's epoch. Those whose replies other drives rely on also require that this drive
+        has all rows of the partitions in question.
+        """
         refusal = self._acceptor.check_epoch(request.epoch)
+        if refusal is not None:
+            return refusal
         holdings = self._acceptor.holdings
-        if refusal is None and isinstance(request, GetBallots | Purge):
-            votes = all(holdings.votes_on(named.row) for named in request.rows)
-            return None if votes and holdings.votes else REBUILDING
-        if refusal is None and isinstance(request, Sync) and not request.is_survey:
+        if isinstance(request, GetBallots | Purge):
+            votes_on_all = all(holdings.votes_on(named.row) for named in request.rows)
+            return None if votes_on_all and holdings.votes else REBUILDING
+        if isinstance(request, Sync) and not request.is_survey:
             served = _served_partitions(holdings, request)
             return None if served and served.issuperset(request.partitions) else REBUILDING
-        return refusal
+        return None
 
     def _report_holdings(self, request: ReadHoldings, reply: ReplyTo) -> None:
+        """Replies with how far the drive has followed the layout, and with its totals if they are requested."""
         holdings = self._acceptor.holdings
         outdated = self._rows.outdated
         report = HoldingsReport(
@@ -176,11 +187,14 @@ class RowComparison:
         )
 
         def on_read(by_tag: dict[int, tuple[int, int]] | None, error: str) -> None:
-            totals = list((by_tag or {}).values())
-            sizes = [sum(size for size, _ in totals)] if totals else []
-            versions = sum(count for _, count in totals)
-            sized = replace(report, reserved=[0] * len(sizes), sizes=sizes, versions=versions)
-            reply(Failed(error) if error else sized)
+            if error:
+                reply(Failed(error))
+            elif by_tag:
+                total_bytes = sum(size for size, _ in by_tag.values())
+                versions = sum(count for _, count in by_tag.values())
+                reply(replace(report, reserved=[0], sizes=[total_bytes], versions=versions))
+            else:
+                reply(replace(report, reserved=[], sizes=[]))
 
         if request.sizes:
             self._reads.submit(lambda index: index.sizes_by_tag(), on_read)
@@ -188,6 +202,7 @@ class RowComparison:
             reply(report)
 
     def _change_drive(self, request: RaiseFloor | DropFences) -> None:
+        """Adds a change that concerns the whole drive, rather than single rows, to the open batch."""
         if isinstance(request, DropFences):
             self._deleted_buckets.drop_fences(request)
             # Rows of deleted buckets are not in `_purged`, so an Install prepared earlier could resurrect one.
@@ -203,14 +218,14 @@ class RowComparison:
 
     def _list_missing(self, request: ListMissing) -> list[MissingRow]:
         """Lists missing and undecided rows, dropping those of deleted buckets, which can never be repaired."""
-        dead = self._acceptor.control.dead
+        deleted_buckets = self._acceptor.control.dead
         listed = []
         # Half of the page for each kind, so that neither starves the other.
-        half = 0 if request.only_corrupt else (request.limit + 1) // 2
-        undecided = self._rows.undecided.due(request, half, trio.current_time())
+        undecided_limit = 0 if request.only_corrupt else (request.limit + 1) // 2
+        undecided = self._rows.undecided.due(request, undecided_limit, trio.current_time())
         missing = self._rows.missing.first(request, request.limit - len(undecided))
         for missing_row in undecided + missing:
-            if bucket_of(missing_row.row) in dead:
+            if bucket_of(missing_row.row) in deleted_buckets:
                 self._rows.missing.drop(missing_row.row)
                 self._rows.undecided.drop(missing_row.row)
             else:
@@ -226,43 +241,43 @@ class RowComparison:
         start = await cursors.load(_UNDECIDED_SCAN) or FIRST_ROW
         left_out = self._rows.undecided.left_out
         if start == FIRST_ROW:
-            if self._searched_for == left_out:
-                return
+            if self._left_out_at_search == left_out:
+                return  # the list has had room for every undecided row since the last pass
             await self._commits.committed(self._commits.newest)  # the index must show these rows
-        is_first = start == FIRST_ROW
+        begins_pass = start == FIRST_ROW
         following: RowKey | None = start
         for _ in range(_SEARCH_READS):
-            rows, flags, following = await self._reads.run_scan(partial(_find_unchosen, start))
+            rows, following = await self._reads.run_scan(partial(_find_unchosen, start))
             for row in rows:
-                self._note_undecided(row, flags.get(row.row, 0))
+                self._note_undecided(row)
             if following is None:
                 break
             start = following
-        if is_first:
-            self._searched_for = left_out
+        if begins_pass:
+            self._left_out_at_search = left_out
         cursors.note(_UNDECIDED_SCAN, following)
 
-    def _note_undecided(self, stored: RowAt, flags: int) -> None:
+    def _note_undecided(self, stored: RowAt) -> None:
         """Queues a stored row without the chosen flag for a quorum read, unless the row has changed since."""
-        row = stored.row
-        ballot = stored.ballot
+        holding = self._acceptor.holdings.find(stored.row)
+        if holding is None or holding.role is DriveRole.FORMER:
+            return  # the drive is about to delete the row
         undecided = self._rows.undecided
-        holdings = self._acceptor.holdings
-        place = holdings.find(row)
-        is_needed = place is not None and place.role is not DriveRole.FORMER
-        if place and is_needed and row not in undecided and self._is_current(row, ballot):
-            undecided.add(row, ballot, trio.current_time())
+        if stored.row not in undecided and self._is_still_undecided(stored.row, stored.ballot):
+            undecided.add(stored.row, stored.ballot, trio.current_time())
 
-    def _is_current(self, key: RowKey, ballot: Ballot) -> bool:
+    def _is_still_undecided(self, key: RowKey, ballot: Ballot) -> bool:
         """Returns whether a stored row is still undecided at `ballot`, taking cached changes into account."""
         row = self._rows.cache.get(key)
-        if row is None or row.register is None:
-            return row is None
+        if row is None:
+            return True  # a row that had changed would be in the cache
+        if row.register is None:
+            return False  # it is corrupt, and is repaired instead
         return row.register.ballot == ballot and not row.register.chosen
 
     # -- messages that name several rows
 
-    def _for_rows(
+    def _visit_rows(
         self,
         request: NamesRows,
         handle_row: Callable[[int, RowAt, Row], None],
@@ -271,32 +286,32 @@ class RowComparison:
     ) -> None:
         """Calls `handle_row` for each row of the request as it is read, and then `conclude`.
 
-        If a row cannot be read or the request is refused, `reply` receives the error and `conclude` is not called. The
-        rows are not kept in the cache, because background scans visit every row and would flush it.
+        `handle_row` receives the index in `request.rows`, that element, and the drive's row. If a row cannot be read or
+        the request is refused, `reply` receives the error and `conclude` is not called. The rows are not kept in the
+        cache, because background scans visit every row and would flush it.
         """
-        left = len(request.rows)
-        is_over = False
+        rows_left = len(request.rows)
+        has_failed = False
 
         def fail(answer: Reply) -> None:
-            nonlocal is_over
-            if not is_over:
-                is_over = True
+            nonlocal has_failed
+            if not has_failed:
+                has_failed = True
                 reply(answer)
 
         def on_row(offset: int, row: Row) -> None:
-            nonlocal left
-            refusal = self._acceptor.check_epoch(
-                request.epoch
-            )  # the layout may have changed meanwhile
+            nonlocal rows_left
+            # The layout may have changed during the read.
+            refusal = self._acceptor.check_epoch(request.epoch)
             if refusal is not None:
                 fail(refusal)
                 return
             handle_row(offset, request.rows[offset], row)
-            left -= 1
-            if not left and not is_over:
+            rows_left -= 1
+            if not rows_left and not has_failed:
                 conclude()
 
-        if not left:
+        if not rows_left:
             conclude()
         for offset, named in enumerate(request.rows):
             self._rows.with_row(named.row, partial(on_row, offset), fail, keep=False)
@@ -304,11 +319,11 @@ class RowComparison:
     def _get_ballots(self, request: GetBallots, reply: ReplyTo) -> None:
         """Replies with the ballots of the requested rows, and records a row as missing if its ballot is too old."""
         ballots: list[Ballot | None] = [None] * len(request.rows)
-        seq = 0
+        newest_batch = 0
 
         def handle_row(offset: int, named: RowAt, row: Row) -> None:
-            nonlocal seq
-            seq = max(seq, row.seq)
+            nonlocal newest_batch
+            newest_batch = max(newest_batch, row.seq)
             if row.register is not None:
                 ballots[offset] = row.register.ballot
                 if row.register.ballot < named.ballot:
@@ -316,20 +331,22 @@ class RowComparison:
 
         def conclude() -> None:
             answer = HeldBallots(ballots, self._commits.durable)
-            self._rows.reply_when_durable(seq, reply, answer)
+            self._rows.reply_when_durable(newest_batch, reply, answer)
 
-        self._for_rows(request, handle_row, conclude, reply)
+        self._visit_rows(request, handle_row, conclude, reply)
 
     def _change_rows(
         self, request: Purge | DropUnneeded, change: Callable[[RowAt, Row], None], reply: ReplyTo
     ) -> None:
-        self._for_rows(
+        """Calls `change` for each row of the request, and replies with Done once the changes are durable."""
+        self._visit_rows(
             request, lambda _, named, row: change(named, row), lambda: self._confirm(reply), reply
         )
 
     def _purge(self, named: RowAt, row: Row) -> None:
         """Deletes a row if it is still the given tombstone."""
         held = CORRUPT if row.register is None else row.register
+        # Only chosen tombstones are purged, so the request also serves as a LEARN that the drive may have missed.
         chosen = self._acceptor.learn(Learn(row=named.row, ballot=named.ballot), held)
         if chosen is not None:
             held = chosen.register
@@ -338,9 +355,16 @@ class RowComparison:
             return
         self._rows.delete(named.row, row)
         self._put_floor()
-        if self._purged.pop(named.row, None) is None:
-            self._purged_bytes += _PURGE_BYTES + len(named.row)
-        self._purged[named.row] = self._commits.seq
+        self._remember_purge(named.row)
+
+    def _remember_purge(self, key: RowKey) -> None:
+        """Notes that the open batch purges a row, so that an Install that was prepared earlier cannot bring it back.
+
+        When the history outgrows its budget, its oldest entries are merged into one batch number for all other rows.
+        """
+        if self._purged.pop(key, None) is None:
+            self._purged_bytes += _PURGE_BYTES + len(key)
+        self._purged[key] = self._commits.seq
         while self._purged_bytes > _PURGED_BUDGET:
             oldest, seq = self._purged.popitem(last=False)
             self._purged_bytes -= _PURGE_BYTES + len(oldest)
@@ -353,13 +377,18 @@ class RowComparison:
         self._purged_bytes = 0
 
     def note_forgotten(self, floor: Ballot) -> None:
-        """Acts as if the open batch purged unknown tombstones, for which other drives have raised this floor (I9)."""
+        """Treats the rows that the index has lost for good like tombstones that the open batch purges.
+
+        Other drives may have purged those rows, and have raised their floor to `floor` in doing so. This drive takes
+        over that floor, and refuses every Install that was prepared earlier, so that no deleted row comes back (I9).
+        """
         self.forget_purges()
         self._last_other_purge = self._commits.seq
         if self._acceptor.raise_floor(floor):
             self._put_floor()
 
     def _put_floor(self) -> None:
+        """Adds the acceptor's floor, up to which it refuses all ballots, to the open batch."""
         self._commits.batch.ctl["gc_floor"] = self._acceptor.control.gc_floor.pack()
         self._commits.schedule()
 
@@ -377,43 +406,48 @@ class RowComparison:
 
     def _drop_hints(self, request: DropHints, reply: ReplyTo) -> None:
         """Drops hints, except for rows whose state is newer than the ballot in the request."""
-        known: list[RowKey] = []
+        delivered: list[RowKey] = []
 
         def handle_row(_: int, named: RowAt, row: Row) -> None:
             if row.register is not None and row.register.ballot <= named.ballot:
-                known.append(named.row)
+                delivered.append(named.row)
 
-        self._for_rows(
-            request, handle_row, lambda: self._rows.hints.drop(request, known, reply), reply
+        self._visit_rows(
+            request, handle_row, lambda: self._rows.hints.drop(request, delivered, reply), reply
         )
 
     # -- whole states
 
     def _install(self, request: Install, reply: ReplyTo, row: Row) -> None:
+        """Stores a state from other drives if the acceptor allows it, and replies once it is durable."""
         held = CORRUPT if row.register is None else row.register
         changed_at = max(row.seq, self._purged.get(request.row, self._last_other_purge))
         decision = self._acceptor.install(
             request, held, self._rows.bodies.list_intact(row), changed=changed_at > request.version
         )
         if request.is_corrupt and (row.register is None or isinstance(decision, Done)):
+            # No drive has an intact copy. If this one lacks the row, it must not go on reporting it as absent.
             if row.register == BOTTOM:
                 self._rows.write_corrupt(request.row, row)
             self._rows.reply_when_durable(row.seq, reply, Done())
         elif isinstance(decision, WriteRow):
             self._rows.write(request.row, row, decision)
             if request.lost:
+                # The state came without some inline data, so the row still needs a repair.
                 self._rows.missing.add(request.row, None)
             self._rows.reply_when_durable(row.seq, reply, Done())
-        elif isinstance(decision, MarkChosen):
+        elif isinstance(decision, MarkChosen):  # the drive has the state, and lacked only the flag
             self._rows.mark_chosen(request.row, row, decision)
             self._rows.chosen_flags.write()
             self._rows.reply_when_durable(row.flag_seq, reply, Done())
         else:
+            # Nothing is written, and the decision is the reply.
             if row.register is not None and row.register.chosen:
                 self._rows.undecided.drop(request.row)
             self._rows.reply_when_durable(row.seq, reply, decision)
 
     def _sync(self, request: Sync, reply: ReplyTo) -> Withdraw:
+        """Replies with a page of complete rows for a drive that copies partitions. The result withdraws the read."""
         holdings = self._acceptor.holdings
 
         def on_read(result: tuple[list[SyncRow], RowKey | None] | None, error: str) -> None:
@@ -421,49 +455,49 @@ class RowComparison:
                 reply(Failed(error))
                 return
             rows, following = result
-            if following == request.start:
+            if following == request.start:  # the page begins in a lost range
                 reply(ROW_DAMAGED)
                 return
             for row in rows:
-                if row.ballot is None:
+                if row.ballot is None:  # it is corrupt
                     self._rows.missing.add(row.row, None)
             control = self._acceptor.control
-            fences = control.fences.items() if request.fences else []
-            dead = control.dead
-            is_swept = self._deleted_buckets.is_swept
-            reply(
-                SyncPage(
-                    rows,
-                    following,
-                    control.gc_floor,
-                    control.ceiling_ms,
-                    [
-                        BucketFence(bucket, epoch, bucket in dead, is_swept(bucket))
-                        for bucket, epoch in fences
-                    ],
-                )
-            )
+            fences = self._list_fences() if request.fences else []
+            reply(SyncPage(rows, following, control.gc_floor, control.ceiling_ms, fences))
 
-        return self._reads.submit_scan(partial(_read_known, request, holdings), on_read)
+        return self._reads.submit_scan(partial(_read_page_before_loss, request, holdings), on_read)
+
+    def _list_fences(self) -> list[BucketFence]:
+        control = self._acceptor.control
+        is_swept = self._deleted_buckets.is_swept
+        return [
+            BucketFence(bucket, epoch, bucket in control.dead, is_swept(bucket))
+            for bucket, epoch in control.fences.items()
+        ]
 
 
-def _find_unchosen(
-    start: RowKey, index: IndexReads
-) -> tuple[list[RowAt], dict[RowKey, int], RowKey | None]:
-    rows, following = index.find_unchosen(start, _SEARCHED_ROWS)
-    return rows, index.flags_of([unchosen.row for unchosen in rows]), following
+def _find_unchosen(start: RowKey, index: IndexReads) -> tuple[list[RowAt], RowKey | None]:
+    """Returns those of the next rows that lack the chosen flag, and the key at which the search continues, or None."""
+    return index.find_unchosen(start, _SEARCHED_ROWS)
 
 
 def _served_partitions(holdings: Holdings, request: Sync) -> set[int]:
-    """Returns the partitions of the requested key space whose rows the drive can supply."""
-    places = holdings.of_key_space(key_space_of(request.start))
-    return {place.partition for place in places if request.is_survey or not place.is_copying}
+    """Returns the partitions of the requested key space whose rows the drive can supply.
+
+    These are the ones that it has copied completely. The survey of a forced recovery accepts incomplete ones, too.
+    """
+    held = holdings.of_key_space(key_space_of(request.start))
+    return {holding.partition for holding in held if request.is_survey or not holding.is_copying}
 
 
-def _read_known(
+def _read_page_before_loss(
     request: Sync, holdings: Holdings, index: IndexReads
 ) -> tuple[list[SyncRow], RowKey | None]:
-    """Reads a page that ends before the first lost range (I36). A survey gets whatever is left."""
+    """Like `_read_page`, but ends the page before the first range of keys that the index has lost.
+
+    The receiver would otherwise take the lost rows for absent (I36). The survey of a forced recovery gets all rows that
+    are left.
+    """
     lost = None if request.is_survey else index.losses.find_first(request.start, request.stop)
     if lost is None:
         return _read_page(request, holdings, index)
@@ -474,26 +508,30 @@ def _read_known(
 def _read_page(
     request: Sync, holdings: Holdings, index: IndexReads
 ) -> tuple[list[SyncRow], RowKey | None]:
-    """Reads rows with their bodies until the page is full. The first row is included whatever its size.
+    """Reads rows with their bodies until the page is full, and returns them with the start of the next page, or None.
 
-    Of the rows of other partitions, it reads only the keys and flags.
+    The first row is included whatever its size. Of the rows of other partitions, it reads only the keys and flags, and
+    it passes over at most ROWS_PASSED rows in all.
     """
     wanted = set(request.partitions) or _served_partitions(holdings, request)
     rows: list[SyncRow] = []
     cursor = request.start
-    size = 0
+    page_bytes = 0
     for _ in range(ROWS_PASSED // request.limit + 1):
         listed = index.scan_flags(cursor, request.stop, request.limit)
-        flagged = [(key, flags) for key, _, flags in listed if holdings.locate(key) in wanted]
-        for offset in range(0, len(flagged), _ROWS_AT_A_TIME):
+        candidates = [(key, flags) for key, _, flags in listed if holdings.locate(key) in wanted]
+        for offset in range(0, len(candidates), _ROWS_AT_A_TIME):
             if offset and not index.has_time():
-                return rows, flagged[offset][0]
-            flags_by_key = dict(flagged[offset : offset + _ROWS_AT_A_TIME])
+                return rows, candidates[offset][0]
+            flags_by_key = dict(candidates[offset : offset + _ROWS_AT_A_TIME])
             for key, head in sorted(index.heads(list(flags_by_key)).items()):
-                if len(rows) == request.limit or (rows and size >= request.max_bytes):
+                if len(rows) == request.limit or (rows and page_bytes >= request.max_bytes):
                     return rows, key
-                row = _sync_row(key, flags_by_key[key], head, index, request.max_bytes - size)
-                size += len(key) + len(row.encoded) + sum(map(len, row.bodies.values())) + 64
+                row = _build_sync_row(
+                    key, flags_by_key[key], head, index, request.max_bytes - page_bytes
+                )
+                page_bytes += len(key) + len(row.encoded) + sum(map(len, row.bodies.values()))
+                page_bytes += _ROW_OVERHEAD_BYTES
                 rows.append(row)
         if len(listed) < request.limit:
             return rows, None
@@ -503,11 +541,12 @@ def _read_page(
     return rows, cursor
 
 
-def _sync_row(
+def _build_sync_row(
     key: RowKey, flags: int, head: HeadRow | None, index: IndexReads, budget_bytes: int
 ) -> SyncRow:
+    """Returns a row for a page, with its bodies until `budget_bytes` is used up. `head` is None if it is corrupt."""
     if head is None:
-        return SyncRow(key, None, flags >> TAG_SHIFT << TAG_SHIFT, b"", {})
+        return SyncRow(key, None, flags & TAG_BITS, b"", {})
     bodies: dict[BodyId, bytes] = {}
     for body, rowid in unpack_bodies(head.bodies).items():
         data = index.body(rowid) if budget_bytes > 0 else None

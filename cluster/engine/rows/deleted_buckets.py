@@ -34,7 +34,8 @@ class DeletedBuckets:
         self._reads = reads
         self._rows = rows
         self._swept: set[BucketId] = set()
-        self._accepted: dict[BucketId, int] = {}  # the batch that holds its last writes
+        # For each bucket that is being swept, the last batch that may hold a write to it.
+        self._last_batches: dict[BucketId, int] = {}
 
     async def sweep(self) -> bool:
         """Deletes some rows of each deleted bucket, and returns whether more may remain.
@@ -44,14 +45,15 @@ class DeletedBuckets:
         dead = self._acceptor.control.dead
         unswept = dead - self._swept
         for bucket in sorted(unswept):
-            accepted = self._accepted.setdefault(bucket, self._commits.newest)
-            is_durable = accepted <= self._commits.durable
-            heads = await self._reads.run_scan(partial(_read_some, bucket))
+            last_batch = self._last_batches.setdefault(bucket, self._commits.newest)
+            shows_all_rows = last_batch <= self._commits.durable
+            heads = await self._reads.run_scan(partial(_read_next_rows, bucket))
             for head, parts, removed in heads:
                 self._drop(head, parts, removed)
-            if not heads and is_durable and bucket in dead:
+            # The fence may have been dropped during the read, which takes the bucket out of `dead`.
+            if not heads and shows_all_rows and bucket in dead:
                 self._swept.add(bucket)
-                self._accepted.pop(bucket, None)
+                self._last_batches.pop(bucket, None)
         return bool(unswept - self._swept)
 
     def is_swept(self, bucket: BucketId) -> bool:
@@ -62,23 +64,24 @@ class DeletedBuckets:
         """Removes the fences of deleted buckets, to the extent that the acceptor allows."""
         for bucket in self._acceptor.unfence(request):
             self._swept.discard(bucket)
-            self._accepted.pop(bucket, None)
+            self._last_batches.pop(bucket, None)
             self._commits.batch.fences[bucket] = None
             self._commits.schedule()
 
     def _drop(self, head: HeadRow, parts: Sequence[Part], removed: set[DataId]) -> None:
+        """Deletes a row, and marks its `parts` and the data that its recent operations `removed` as garbage."""
         self._rows.reference_checks.on_dead(head.row, parts)
         self._rows.delete_stored(head)
         self._rows.superseded.discard(removed | {part.data_id for part in parts})
 
 
-def _read_some(
+def _read_next_rows(
     bucket: BucketId, index: IndexReads
 ) -> list[tuple[HeadRow, list[Part], set[DataId]]]:
     """Reads some rows of a bucket, each with the parts that it references and the data that it recently removed."""
     stop = successor(bucket)
     rows = []
-    left = _PARTS_AT_A_TIME
+    parts_left = _PARTS_AT_A_TIME
     for head in index.scan_heads(
         RowKey(bucket), None if stop is None else RowKey(stop), ROWS_AT_A_TIME
     ):
@@ -89,12 +92,13 @@ def _read_some(
             removed.update(*(applied.removed for applied in state.ring))
             parts = named_parts(state, partial(_read_body, index, head))
         rows.append((head, parts, removed))
-        left -= len(parts)
-        if left <= 0:
+        parts_left -= len(parts)
+        if parts_left <= 0:
             break
     return rows
 
 
 def _read_body(index: IndexReads, head: HeadRow, body: BodyId) -> bytes | None:
+    """Returns one of a row's bodies, or None if it is missing or corrupt."""
     rowid = unpack_bodies(head.bodies).get(body)
     return None if rowid is None else index.body(rowid)

@@ -20,9 +20,11 @@ class DriveClock:
     def __init__(
         self, acceptor: Acceptor, commits: GroupCommit, steady_ms: Callable[[], int]
     ) -> None:
+        """`steady_ms` returns a time in milliseconds that never jumps while the process runs."""
         self._acceptor = acceptor
         self._commits = commits
         self._steady_ms = steady_ms
+        # If the stored clock is ahead of `steady_ms`, this clock stays ahead by as much.
         self._lead_ms = max(0, acceptor.control.clock_ms - steady_ms())
         self._hybrid = HybridClock(steady_ms, 0)
         self.follow_ceiling()
@@ -48,6 +50,10 @@ class DriveClock:
         return self._hybrid.tick().hlc
 
     def follow_ceiling(self) -> None:
-        """Lets the estimate continue from the ceiling. Call it when that rises, or the time in between is lost."""
+        """Advances `hybrid_ms` to the time of the ballot that last raised the acceptor's ceiling.
+
+        The ceiling is a durable upper bound on the ballots that the drive has seen, and is set one lease ahead of such
+        a ballot. Call this as soon as it rises, or the estimate lags by the delay.
+        """
         seen_ms = self._acceptor.control.ceiling_ms - self._acceptor.limits.ceiling_lease_ms
         self._hybrid.advance_past(Ballot(seen_ms, 0, 0))

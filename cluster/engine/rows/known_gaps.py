@@ -37,10 +37,10 @@ class KnownGaps:
 
     def __contains__(self, row: RowKey) -> bool:
         """Returns whether the row is known not to exist."""
-        index = bisect_left(self._starts, row) - 1
+        index = bisect_left(self._starts, row) - 1  # the last gap that starts before the row
         if index < 0 or row >= self._ends[self._starts[index]]:
             return False
-        self._backoff = 1
+        self._backoff = 1  # a hit shows that the lookups pay off
         return True
 
     def add_row(self, row: RowKey) -> None:
@@ -60,12 +60,13 @@ class KnownGaps:
             ends[start] = row
             ends[row] = end
             if len(starts) > self._limit:
-                self._drop(slice(None, None, 2))
+                self._drop(slice(None, None, 2))  # every other gap
 
     def find_gap(self, row: RowKey) -> None:
         """Looks up the gap around a row that a read did not find, subject to the backoff."""
         self._misses += 1
-        if self._written is not None or self._misses < self._backoff:
+        is_lookup_running = self._written is not None
+        if is_lookup_running or self._misses < self._backoff:
             return
         self._misses = 0
         self._backoff = min(2 * self._backoff, _MAX_BACKOFF)
@@ -73,19 +74,20 @@ class KnownGaps:
         # The lookup ignores `row` itself, which may have been written and committed since it was read.
         self._written = {row, *self._commits.batch.heads}
         self._written.update(in_flight.heads if in_flight is not None else ())
-        self._reads.submit(partial(_find_neighbours, row), self._on_found)
+        self._reads.submit(partial(_find_neighbours, row), self._add_gap)
 
     def clear(self) -> None:
         """Forgets all gaps."""
         self._starts.clear()
         self._ends.clear()
 
-    def _on_found(self, found: tuple[RowKey, RowKey] | None, _: str) -> None:
+    def _add_gap(self, gap: tuple[RowKey, RowKey] | None, _: str) -> None:
+        """Records the gap that a lookup has found, if any, and splits it at the rows that were written meanwhile."""
         written = self._written or set()
         self._written = None
-        if found is None:
+        if gap is None:
             return
-        start, end = found
+        start, end = gap
         first = bisect_left(self._starts, start)
         self._drop(slice(first, bisect_left(self._starts, end, first)))  # the new gap covers them
         self._starts.insert(first, start)
@@ -93,10 +95,11 @@ class KnownGaps:
         for row in written:
             self.add_row(row)
 
-    def _drop(self, some: slice) -> None:
-        for start in self._starts[some]:
+    def _drop(self, indexes: slice) -> None:
+        """Forgets the gaps at these indexes of `_starts`."""
+        for start in self._starts[indexes]:
             del self._ends[start]
-        del self._starts[some]
+        del self._starts[indexes]
 
 
 def _find_neighbours(row: RowKey, index: IndexReads) -> tuple[RowKey, RowKey] | None:

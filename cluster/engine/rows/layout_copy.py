@@ -34,12 +34,14 @@ class LayoutCopy:
         self._commits = commits
         self._on_kept = on_kept
         self._newest = self._control.epoch, self._control.layout  # the last passed to `keep`
-        self._written = acceptor.holdings  # the newest in a batch
-        self._writes = self._applied = 0
+        self._written_holdings = acceptor.holdings  # the newest in a batch
+        # The calls of `_store` are numbered, so that an earlier one never takes effect after a later one.
+        self._last_write = 0
+        self._last_applied_write = 0
         if self.data:
             record = _decoder.decode(self._control.holdings) if self._control.holdings else None
-            self._written = Holdings.stored(drive, read_layout(self.data), record)
-            self._apply(self._written)
+            self._written_holdings = Holdings.stored(drive, read_layout(self.data), record)
+            self._apply(self._written_holdings)
 
     @property
     def epoch(self) -> int:
@@ -57,47 +59,54 @@ class LayoutCopy:
         if epoch < control.epoch or (epoch == control.epoch and data == control.layout):
             return
         layout = read_layout(data)
-        if epoch < self._newest[0]:
+        newest_epoch, _ = self._newest
+        if epoch < newest_epoch:
             return  # a newer layout is being written and must not be overwritten
         self._newest = (epoch, data)
         batch = self._commits.batch
         batch.ctl |= {"epoch": b"%d" % epoch, "layout": data}
         if layout is None:  # the drive holds nothing until its node sends the layout again
-            await self._store(Holdings.stored(self._drive, None, self._written.record))
+            await self._store(Holdings.stored(self._drive, None, self._written_holdings.record))
             return
         # A forced recovery may have undone the state by which a reference check declared a body to be garbage.
-        batch.recheck_garbage |= (
-            layout.recovery is not None and layout.recovery.epoch > control.epoch
-        )
-        holdings = self._written.under(self._drive, layout)
+        if layout.recovery is not None and layout.recovery.epoch > control.epoch:
+            batch.recheck_garbage = True
+        holdings = self._written_holdings.under(self._drive, layout)
+        # A drive that takes over a vote must keep the promises of its predecessor, of which it knows only a bound.
         if self._acceptor.raise_floor(holdings.inherited_floor):
             batch.ctl["gc_floor"] = control.gc_floor.pack()
         await self._store(holdings)
 
     async def finish_cleanup(self, begun: Holdings, deleted: Collection[PartitionId]) -> None:
-        """Records the end of a pass over all rows, after its changes. See Holdings.after_cleanup. Raises DriveError."""
-        await self._store(self._written.after_cleanup(begun, deleted))
+        """Durably records that a pass has tagged all rows, and has removed those of the `deleted` partitions.
+
+        `begun` are the holdings under which the pass began. Call it after the last change of the pass. Raises
+        DriveError.
+        """
+        await self._store(self._written_holdings.after_cleanup(begun, deleted))
 
     async def _store(self, holdings: Holdings) -> None:
+        """Commits the holdings, and then puts them into effect together with the newest layout. Raises DriveError."""
         commits = self._commits
-        (epoch, data) = self._newest
-        self._written = holdings
-        self._writes = self._writes + 1
+        epoch, data = self._newest
+        self._written_holdings = holdings
+        self._last_write += 1
         if holdings.record is not None:
             commits.batch.ctl["holdings"] = msgspec.msgpack.encode(holdings.record)
         seq = commits.seq
-        number = self._writes
+        number = self._last_write
         commits.schedule()
         if not await commits.committed(seq):
             raise DriveError(f"the layout could not be stored: {commits.failed}")
-        if number > self._applied:  # the tasks that wait for one batch wake in any order
-            self._applied = number
+        if number > self._last_applied_write:  # the tasks that wait for one batch wake in any order
+            self._last_applied_write = number
             self._control.epoch = epoch
             self._control.layout = data
             self._apply(holdings)
             self._on_kept()
 
     def _apply(self, holdings: Holdings) -> None:
+        """Makes the acceptor work by these holdings and their layout."""
         acceptor = self._acceptor
         layout = holdings.layout
         acceptor.holdings = holdings

@@ -31,7 +31,7 @@ from cluster.register.messages import (
 )
 from cluster.register.partitions import family_of
 
-_Found: TypeAlias = tuple[list[ScanRow], RowKey | None]  # rows and next cursor
+_RowsAndCursor: TypeAlias = tuple[list[ScanRow], RowKey | None]
 _DURABLE = 0  # batch number for rows read from the index, which are always durable
 _SAMPLED_HINTS = 64
 _UPLOADS_AT_A_TIME = 32  # each may cost a lookup
@@ -55,36 +55,40 @@ class ListingPages:
         if isinstance(request, ScanUploads):
             return self._scan_uploads(request, reply)
         scan = partial(self._scan, request, reply)
+        # The index skips a deleted object only if its row has the chosen flag.
         if self._rows.chosen_flags.has_dead:
             return self._rows.with_stored_flags(scan, reply)
         return scan()
 
     def show_counts(self, request: ReadCounts, reply: ReplyTo) -> None:
-        """Replies with the totals of some buckets."""
+        """Replies with the totals of some buckets in the requested partitions, by default in all on which it votes."""
 
         def on_read(counts: Reply | None, error: str) -> None:
             self._rows.reply_when_durable(_DURABLE, reply, counts or Failed(error))
 
         holdings = self._acceptor.holdings
         voted = {
-            place.partition
-            for place in holdings.of_key_space(KeySpace.OBJECTS)
-            if place.role is DriveRole.VOTER
+            holding.partition
+            for holding in holdings.of_key_space(KeySpace.OBJECTS)
+            if holding.role is DriveRole.VOTER
         }
         asked = {PartitionId(partition) for partition in request.partitions} or voted
         refusal = self._acceptor.check_epoch(request.epoch)
-        if refusal is not None or not asked or not asked <= voted:
-            reply(refusal or REBUILDING)
+        if refusal is not None:
+            reply(refusal)
+        elif not asked or not asked.issubset(voted):
+            reply(REBUILDING)
         else:
             work = partial(_read_counts, holdings, request.buckets, asked)
             self._rows.with_stored_flags(partial(self._reads.submit, work, on_read), reply)
 
     def _scan(self, request: Scan, reply: ReplyTo) -> Withdraw:
+        """Replies with a page of a listing. The result withdraws the read."""
         holdings = self._acceptor.holdings
 
-        def work(index: IndexReads) -> _Found:
+        def work(index: IndexReads) -> _RowsAndCursor:
             scan: ScanPage = partial(index.scan_past, skip=request.skip)
-            if not holdings.is_plain:
+            if not holdings.is_plain:  # the index has rows on which the drive does not vote
                 scan = partial(_scan_voted, scan, index.has_time, holdings)
             if not request.delimiter:
                 return scan(request.start, request.stop, request.limit)
@@ -98,36 +102,38 @@ class ListingPages:
                 index.has_time,
             )
 
-        def on_read(result: _Found | None, error: str) -> None:
+        def on_read(result: _RowsAndCursor | None, error: str) -> None:
             if result is None:
                 reply(Failed(error))
-            elif result[1] == request.start:
+                return
+            stored, following = result
+            if following == request.start:  # the page begins in a lost range
                 reply(ROW_DAMAGED)
-            else:
-                rows = [
-                    row if row.flags & CHOSEN else self._with_newest_flag(row) for row in result[0]
-                ]
-                self._rows.reply_when_durable(_DURABLE, reply, Page(rows, result[1]))
+                return
+            rows = [row if row.flags & CHOSEN else self._with_newest_flag(row) for row in stored]
+            self._rows.reply_when_durable(_DURABLE, reply, Page(rows, following))
 
         return self._reads.submit_scan(partial(_cut_at_loss, work, request), on_read)
 
-    def _with_newest_flag(self, found: ScanRow) -> ScanRow:
+    def _with_newest_flag(self, stored: ScanRow) -> ScanRow:
         """Returns the stored row, with the chosen flag added if the cache has it for the same ballot."""
-        row = self._rows.cache.get(found.row)
+        row = self._rows.cache.get(stored.row)
         if (
             row is not None
             and row.register is not None
             and row.register.chosen
-            and row.register.ballot.pack() == found.ballot
+            and row.register.ballot.pack() == stored.ballot
         ):
-            return replace(found, flags=found.flags | CHOSEN)
-        return found
+            return replace(stored, flags=stored.flags | CHOSEN)
+        return stored
 
     def _scan_uploads(self, request: ScanUploads, reply: ReplyTo) -> Withdraw:
+        """Replies with a page of the keys that have open uploads. The result withdraws the read."""
         stop = end_of(object_row(request.bucket, b""))
         holdings = self._acceptor.holdings
 
         def work(index: IndexReads) -> Reply:
+            # The page must end before the first lost range, where an upload could be missing unnoticed.
             lost = index.losses.find_first(request.start, stop)
             if lost == request.start:
                 return ROW_DAMAGED
@@ -139,7 +145,9 @@ class ListingPages:
                 keys = rows[offset : offset + _UPLOADS_AT_A_TIME]
                 voted = find_voted_rows(holdings, keys)
                 listed += [ScanRow(row, None, 0, b"") for row in keys if row in voted]
-            return Page(listed, RowKey(rows[-1] + b"\0") if len(rows) == request.limit else lost)
+            if len(rows) == request.limit:
+                return Page(listed, RowKey(rows[-1] + b"\0"))
+            return Page(listed, lost)
 
         def on_read(page: Reply | None, error: str) -> None:
             self._rows.reply_when_durable(_DURABLE, reply, page or Failed(error))
@@ -147,8 +155,13 @@ class ListingPages:
         return self._reads.submit_scan(work, on_read)
 
 
-def _cut_at_loss(scan: Callable[[IndexReads], _Found], request: Scan, index: IndexReads) -> _Found:
-    """Ends a page before the first lost range, because a page claims that it lacks no row (I36)."""
+def _cut_at_loss(
+    scan: Callable[[IndexReads], _RowsAndCursor], request: Scan, index: IndexReads
+) -> _RowsAndCursor:
+    """Runs `scan`, and ends its page before the first range of keys that the index has lost.
+
+    The receiver takes every key that a page passes over for absent, which a lost row is not (I36).
+    """
     rows, following = scan(index)
     lost = index.losses.find_first(request.start, request.stop)
     if lost is None or (following is not None and following <= lost):
@@ -163,18 +176,20 @@ def _scan_voted(
     start: RowKey,
     stop: RowKey | None,
     limit: int,
-) -> _Found:
+) -> _RowsAndCursor:
     """Scans like `scan`, but returns only the rows on which the drive votes."""
-    found: list[ScanRow] = []
+    voted: list[ScanRow] = []
     cursor: RowKey | None = start
     for _ in range(_READS_PER_PAGE):
-        if cursor is None or len(found) >= limit:
+        if cursor is None or len(voted) >= limit:
             break
         rows, cursor = scan(cursor, stop, limit)
-        found += [row for row in rows if holdings.votes_on(row.row)]
+        voted += [row for row in rows if holdings.votes_on(row.row)]
         if not has_time():
             break
-    return (found[:limit], found[limit].row) if len(found) > limit else (found, cursor)
+    if len(voted) > limit:
+        return voted[:limit], voted[limit].row
+    return voted, cursor
 
 
 def _read_counts(
@@ -183,14 +198,22 @@ def _read_counts(
     asked: AbstractSet[PartitionId],
     index: IndexReads,
 ) -> Reply:
+    """Returns the totals of the buckets in the `asked` partitions, and a sample of the drive's hints.
+
+    The totals are kept by the tags of the rows. After a split, rows still have the tag of the parent partition, so
+    there are totals only if all children of that parent are asked for. The hints tell the receiver which other drives
+    have missed writes.
+    """
     if index.losses.lacks_totals:
         return NotVoting("the drive is counting its rows again")
     tagged = holdings.tagged_mask
-    is_whole = all(asked >= set(family_of(partition, tagged, holdings.mask)) for partition in asked)
+    has_all_children = all(
+        asked >= set(family_of(partition, tagged, holdings.mask)) for partition in asked
+    )
     tags = [holdings.tag_of(partition) for partition in asked]
     hints = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS))
     return DriveCounts(
-        counts=index.totals(buckets, tags) if is_whole else [],
+        counts=index.totals(buckets, tags) if has_all_children else [],
         hints=list(hints.values()),
         hinted=tuple(holdings.locate(row) for row in hints),
         tagged_mask=tagged,

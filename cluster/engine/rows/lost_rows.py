@@ -36,7 +36,7 @@ class LostRows:
 
     @property
     def first_ranges(self) -> tuple[tuple[RowKey, RowKey], ...]:
-        """See DriveStatus.lost_ranges."""
+        """The start and the stop of the first few lost ranges, for the drive's status."""
         return tuple((lost.start, lost.stop) for lost in self.losses().ranges[:_SHOWN_RANGES])
 
     async def name(
@@ -49,11 +49,12 @@ class LostRows:
         with_changes: Container[RowKey],
         gives_up: bool,
     ) -> None:
-        """Durably ends the part of a range below `until`. Raises DriveError.
+        """Durably shrinks a lost range so that it starts at `until`, given the keys of the rows below that.
 
-        `keys` has every row in that part that the drive must not report as absent. Those that it lacks are
-        stored as corrupt rows, which are then repaired like any others, or with `gives_up` become absent after all.
-        `floor` is the highest floor of the sources, and `with_changes` has the rows that are in their outboxes.
+        `keys` has every row in that part that the drive must not report as absent. Those that it lacks are stored as
+        corrupt rows, which are then repaired like any others. With `gives_up`, they become absent instead. `floor` is
+        the highest floor of the drives that supplied the keys, and `with_changes` has the rows that are in their
+        outboxes. Raises DriveError.
         """
 
         def restore(key: RowKey, row: Row) -> None:

@@ -1,4 +1,4 @@
-"""Finds a drive's rows that refer to outdated bodies, whose erasure code is not that of their set (ADR 74).
+"""Finds a drive's rows that refer to outdated bodies, whose erasure code is not the layout's (ADR 74).
 
 The drive keeps no list of these rows. It stores only whether it has none, which a census of its index establishes, and
 which ends when the code changes or a state with such a body arrives. So it scans its index only when there is work.
@@ -47,7 +47,6 @@ class OutdatedRows:
     """What one drive knows of its outdated bodies.
 
     Attributes:
-        left_bytes: What the drive's node has yet to recode for it, or None if that was not counted for this code.
         stuck: In how many rows the last attempt to recode found a body that is unreadable or does not fit.
     """
 
@@ -58,27 +57,29 @@ class OutdatedRows:
         # The epoch in which the last census began that found nothing, or 0. It is None until it has been read.
         self._recoded_since: int | None = None
         self._arrivals = 0  # of states with outdated bodies
-        self._counted_in = 0  # the epoch in which the last census began
-        self._left_bytes = self.stuck = 0
+        self._census_epoch = 0  # the epoch in which the last census began
+        self._left_bytes = 0
+        self.stuck = 0
 
     @property
     def is_recoded(self) -> bool:
         """Whether it is certain that no state on the drive, durable or not, refers to an outdated body."""
-        return self._is_current(self._recoded_since or 0)
+        return self._has_current_code(self._recoded_since or 0)
 
     @property
     def left_bytes(self) -> int | None:
-        """See the class."""
+        """The bytes that the drive's node has yet to recode for it, or None if they were not counted for this code."""
         if self.is_recoded:
             return 0
-        return self._left_bytes if self._is_current(self._counted_in) else None
+        return self._left_bytes if self._has_current_code(self._census_epoch) else None
 
-    def _is_current(self, epoch: int) -> bool:
+    def _has_current_code(self, epoch: int) -> bool:
+        """Returns whether the present erasure code was in force in `epoch`, so that a census of then is valid."""
         layout = self._acceptor.holdings.layout
         return layout is not None and epoch >= layout.code_since
 
     def note_arrival(self) -> None:
-        """Records, in the open batch, that it stores a state with an outdated body."""
+        """Notes that the open batch stores a state with an outdated body, so that the drive is no longer recoded."""
         self._arrivals += 1
         if self._recoded_since != 0:
             self._store(0)
@@ -88,6 +89,7 @@ class OutdatedRows:
         self._left_bytes = max(0, self._left_bytes - size)
 
     def _store(self, epoch: int) -> None:
+        """Adds to the open batch the epoch since which the drive has no outdated body, or 0 if it may have one."""
         self._recoded_since = epoch
         self._commits.batch.ctl[_NAME] = b"%d" % epoch
         self._commits.schedule()
@@ -96,7 +98,7 @@ class OutdatedRows:
         """Begins a count of the outdated rows, or returns None if none is needed. Raises DriveError."""
         if self._recoded_since is None:
             stored = await self._reads.run(lambda index: index.value(_NAME))
-            if self._recoded_since is None:
+            if self._recoded_since is None:  # `note_arrival` may have set it during the read
                 self._recoded_since = int(stored or 0)
         if self.is_recoded or self._acceptor.holdings.record is None:
             return None
@@ -105,8 +107,12 @@ class OutdatedRows:
         return census
 
     def end_census(self, census: Census, *, own_bytes: int, has_found: bool) -> None:
-        """Records the result of a scan of all pages. `own_bytes` is what the drive's node is to recode for it."""
-        self._counted_in = census.epoch
+        """Records the result of a scan of all pages.
+
+        `has_found` says whether any row was outdated, and `own_bytes` is what the drive's node is to recode for it. The
+        drive counts as recoded only if there was no such row, and none has arrived during the scan.
+        """
+        self._census_epoch = census.epoch
         self._left_bytes = own_bytes
         if not has_found:
             self.stuck = 0
@@ -132,7 +138,11 @@ class OutdatedRows:
 def _find_outdated(
     holdings: Holdings, start: RowKey, limit: int, index: IndexReads
 ) -> tuple[list[OutdatedRow], RowKey | None]:
-    """Reads a page. A corrupt row is skipped, because nobody can read its state, and a repair is an arrival."""
+    """Returns the outdated ones of the next `limit` rows, and the start of the next page, or None.
+
+    A corrupt row is skipped, because its state cannot be read. If its repair brings an outdated body, `note_arrival`
+    records that.
+    """
     heads = index.checked_heads(start, None, limit)
     page = []
     for _, head in heads:
@@ -148,7 +158,10 @@ def _find_outdated(
 
 
 def _list_parts(head: HeadRow, index: IndexReads) -> Iterator[Part]:
-    """Yields the parts of a row. Those of a list that an undecided state has dropped count, since it may come back."""
+    """Yields the parts that a row lists, in its state and in its body rows. What cannot be decoded is skipped.
+
+    This includes a part list that an undecided state has dropped, because that state may not be chosen.
+    """
     with suppress(msgspec.DecodeError):
         versions = decode_state(head.state).versions
         yield from (part for version in versions for part in version.parts)

@@ -22,7 +22,7 @@ from cluster.engine.rows.queues.repair_queue import read_queue_page
 from cluster.engine.rows.registers import Registers
 from cluster.layout.partitions import SYSTEM
 from cluster.register.anti_entropy import FIRST_ROW
-from cluster.register.holdings import TAG_SHIFT, Holdings
+from cluster.register.holdings import TAG_BITS, Holdings
 from cluster.register.keys import AFTER_SYSTEM
 
 _AT_A_TIME = 256  # shards, entries or rows
@@ -64,40 +64,60 @@ class PartitionCleanup:
             self._has_strays |= bool(_find_strays(holdings, shards))
 
     async def step(self, remove: RemoveShards) -> bool:
-        """Handles a page of each table that the pass reaches, and returns whether more remains. Raises DriveError."""
+        """Handles a page of each table that the pass reaches. Raises DriveError.
+
+        It begins a pass if one is needed, and returns False if there is none, or if another call is running. `remove`
+        deletes shards with their files.
+        """
         if self._pass is None and not self._lock.locked():
             self._pass = self._plan()
         if self._pass is None or self._lock.locked():
             return False
         async with self._lock:
-            now = self._pass
+            current = self._pass
             await self._commits.committed(self._commits.newest)  # the index must show all rows
-            if now.shard is not None:
-                now.shard = await self._delete_shards(now.shard, remove)
-            if now.shard is None and now.repair is not None:
-                now.repair = await self._drop_repairs(now.repair)
-            if now.shard is None and now.repair is None and now.row is not None:
-                now.row = await self._clean_rows(now, now.row)
-            if now.row is None:
-                await self._registers.layout.finish_cleanup(now.holdings, now.deleted)
+            if current.shard is not None:
+                current.shard = await self._delete_shards(current.shard, remove)
+            if current.shard is None and current.repair is not None:
+                current.repair = await self._drop_repairs(current.repair)
+            if current.shard is None and current.repair is None and current.row is not None:
+                current.row = await self._clean_rows(current, current.row)
+            if current.row is None:
+                await self._registers.layout.finish_cleanup(current.holdings, current.deleted)
                 self._pass = None
         return True
 
     def _plan(self) -> _Pass | None:
-        """Returns the next pass. After a forced recovery, only the rows that are in the way are deleted."""
+        """Returns the next pass, or None if there is nothing to delete and nothing to tag.
+
+        While garbage collection is paused after a forced recovery, no shard is deleted. Rows are then deleted only for
+        partitions that the layout has given back to the drive, because it cannot serve those until they are gone.
+        """
         holdings = self._registers.holdings
+        if holdings.layout is None:
+            return None
         is_paused = self._registers.is_gc_paused
         deleted = holdings.stale.intersection(holdings.roles) if is_paused else holdings.stale
-        has_data = bool(deleted - {SYSTEM})
-        has_shards = (has_data or self._has_strays) and not is_paused
-        if holdings.layout is None or not (deleted or has_shards or holdings.has_old_tags):
+        deletes_objects = bool(deleted - {SYSTEM})
+        deletes_shards = (deletes_objects or self._has_strays) and not is_paused
+        if not (deleted or deletes_shards or holdings.has_old_tags):
             return None
-        self._has_strays &= not has_shards
-        first = NO_DATA_ID if has_shards else None
-        last_row = None if has_data or holdings.has_old_tags else AFTER_SYSTEM
-        return _Pass(holdings, deleted, first, first, FIRST_ROW, last_row)
+        first_body = None
+        if deletes_shards:
+            first_body = NO_DATA_ID
+            self._has_strays = False
+        visits_objects = deletes_objects or holdings.has_old_tags
+        return _Pass(
+            holdings=holdings,
+            deleted=deleted,
+            shard=first_body,
+            repair=first_body,
+            row=FIRST_ROW,
+            last_row=None if visits_objects else AFTER_SYSTEM,
+        )
 
     async def _delete_shards(self, after: DataId, remove: RemoveShards) -> DataId | None:
+        """Removes those shards of the next page that do not belong on the drive. Returns the next cursor, or None."""
         holdings = self._registers.holdings
         if not _may_delete_shards(holdings) or self._registers.is_gc_paused:
             return None
@@ -125,6 +145,10 @@ class PartitionCleanup:
                 self._commits.schedule()
 
     async def _drop_repairs(self, after: DataId) -> DataId | None:
+        """Drops the entries of the next page of the repair queue whose shards do not belong on the drive.
+
+        Returns the next cursor, or None at the end. If the layout changes during the read, the page is read again.
+        """
         holdings = self._registers.holdings
         page = await self._reads.run_scan(partial(read_queue_page, holdings, after, _AT_A_TIME))
         if holdings is not self._registers.holdings:
@@ -132,20 +156,21 @@ class PartitionCleanup:
         self._registers.repair_queue.drop(page.unwanted)
         return page.next
 
-    async def _clean_rows(self, now: _Pass, start: RowKey) -> RowKey | None:
-        holdings = now.holdings
+    async def _clean_rows(self, current: _Pass, start: RowKey) -> RowKey | None:
+        """Deletes the next rows if their partitions have left, and updates old tags. Returns the cursor, or None."""
+        holdings = current.holdings
         rows = self._registers.rows
         heads = await self._reads.run_scan(
-            lambda index: index.scan_heads(start, now.last_row, _AT_A_TIME)
+            lambda index: index.scan_heads(start, current.last_row, _AT_A_TIME)
         )
-        untagged = []
+        wrongly_tagged = []
         for head in heads:
             partition = holdings.locate(head.row)
-            if partition in now.deleted:
+            if partition in current.deleted:
                 rows.delete_stored(head)
-            elif head.flags >> TAG_SHIFT << TAG_SHIFT != holdings.tag_of(partition):
-                untagged.append(head.row)
-        await rows.visit(untagged, rows.update_tag)  # requests may be changing them
+            elif head.flags & TAG_BITS != holdings.tag_of(partition):
+                wrongly_tagged.append(head.row)
+        await rows.visit(wrongly_tagged, rows.update_tag)  # requests may be changing them
         return RowKey(heads[-1].row + b"\0") if len(heads) == _AT_A_TIME else None
 
 

@@ -69,7 +69,11 @@ class RegisterRows:
         grace_ms: int,
         on_write: Callable[[RowKey], None],
     ) -> None:
-        """`on_write` is called for each row that is written, before any read can observe the change."""
+        """`on_write` is called for each row that is written, before any read can observe the change.
+
+        `last_body` is the highest rowid that the body table has used, and `has_changes` says whether the stored outbox
+        has rows. Garbage is kept for `grace_ms`.
+        """
         self._acceptor = acceptor
         self._commits = commits
         self._reads = reads
@@ -129,7 +133,7 @@ class RegisterRows:
             then(row)
         elif key in self._waiting:
             self._waiting[key].append((then, reply))
-        elif key in self._gaps:
+        elif key in self._gaps:  # the row is known not to exist
             row = Row(BOTTOM, {}, 0, 0)
             self.cache.put(key, row)
             then(row)
@@ -143,23 +147,29 @@ class RegisterRows:
             self._reads.read_head(key, with_body=with_body)
 
     def withdraw(self, key: RowKey, then: Callable[[Row], None]) -> None:
-        """Withdraws a call of `with_row`, unless the read has begun or another call waits for it."""
+        """Withdraws the call of `with_row` that passed `then`, whose `reply` then receives an error.
+
+        It does nothing if the read has begun, or if another call waits for the same row.
+        """
         waiting = self._waiting.get(key, ())
-        if len(waiting) == 1 and waiting[0][0] is then and self._reads.withdraw_head(key):
-            ((_, reply),) = self._waiting.pop(key)
+        if len(waiting) != 1:
+            return
+        waiter, reply = waiting[0]
+        if waiter is then and self._reads.withdraw_head(key):
+            del self._waiting[key]
             self._not_kept.discard(key)
             reply(Failed(WITHDRAWN))
 
     async def visit(self, keys: Sequence[RowKey], then: Callable[[RowKey, Row], None]) -> None:
         """Calls `then` for each of these rows, without keeping them in the cache. Raises DriveError."""
-        left = set(keys)
+        unvisited = set(keys)
         is_done = trio.Event()
         errors: list[Reply] = []
 
         def on_row(key: RowKey, row: Row) -> None:
             then(key, row)
-            left.discard(key)
-            if not left:
+            unvisited.discard(key)
+            if not unvisited:
                 is_done.set()
 
         def fail(error: Reply) -> None:
@@ -174,6 +184,10 @@ class RegisterRows:
             raise DriveError("the index cannot be read")
 
     def _on_read(self, heads: FoundHeads, wanted: list[RowKey], error: str) -> None:
+        """Caches the `wanted` rows after a batched read, and passes each to the calls of `with_row` that wait for it.
+
+        A row that has entered the cache during the read is newer than the stored one, and is used instead.
+        """
         rows = heads.rows
         for key in wanted:
             waiting = self._waiting.pop(key, [])
@@ -185,7 +199,8 @@ class RegisterRows:
                 continue
             row = self.cache.get(key)
             if row is None and key in heads.lost:
-                # It counts as corrupt, but only while its range lasts. It cannot be repaired on its own.
+                # The key is in a lost range. It counts as corrupt until the whole range is refilled, so the row is
+                # neither kept in the cache nor queued for repair.
                 row = decode_row(None, {})
                 is_kept = False
                 self.cache.put(key, row)
@@ -205,6 +220,7 @@ class RegisterRows:
             if not is_kept:  # not earlier, because all waiters must modify the same cached row
                 self.cache.evict(key, self._commits.durable)
         if not error and len(rows) < len(wanted):
+            # A key was absent. Knowing the gap around it may save the reads of further new keys.
             self._gaps.find_gap(next(key for key in wanted if key not in rows))
         self._trim()
 
@@ -216,7 +232,7 @@ class RegisterRows:
         self.with_row(key, lambda _: None, lambda _: None)
 
     def note_bad_body(self, key: RowKey, rowid: int) -> None:
-        """Records a row as missing until it is rewritten with all its bodies. The corrupt one is kept till then."""
+        """Queues a row for repair because its body at `rowid` is corrupt. That body is kept until it is replaced."""
 
         def note(row: Row) -> None:
             if row.register is not None and rowid in row.body_rowids.values():
@@ -238,6 +254,7 @@ class RegisterRows:
         self._gaps.clear()
 
     def _trim(self) -> None:
+        """Shrinks the cache to its budget, and writes the chosen flags if one of them keeps a row in the cache."""
         if not self.cache.trim(self._commits.durable):
             self.chosen_flags.write()
 
@@ -254,16 +271,20 @@ class RegisterRows:
             self._commits.when_durable(seq, lambda ok: reply(answer if ok else LOST))
 
     def with_stored_flags(self, read: Callable[[], Withdraw | None], reply: ReplyTo) -> Withdraw:
-        """Calls `read` once all states accepted so far, and their chosen flags, are in the index."""
+        """Calls `read` once all states accepted so far, and their chosen flags, are in the index.
+
+        `reply` receives an error instead if the commit fails. The returned function withdraws the request, also after
+        `read` has started a read that can be withdrawn.
+        """
         is_wanted = True
         withdraw_read: Withdraw | None = None
 
-        def on_durable(ok: bool) -> None:
+        def on_durable(is_durable: bool) -> None:
             nonlocal withdraw_read
-            if ok and is_wanted:
+            if is_durable and is_wanted:
                 withdraw_read = read()
             else:
-                reply(Failed(WITHDRAWN) if ok else LOST)
+                reply(Failed(WITHDRAWN) if is_durable else LOST)
 
         def withdraw() -> None:
             nonlocal is_wanted
@@ -292,6 +313,7 @@ class RegisterRows:
             self._write_dependents(key, row, old, write)
         if is_shared(key):
             self.reference_checks.on_shared_write(key, old, state)
+        # The write may leave a tombstone, or the parts of a closed upload, which a scan has to remove.
         if not state.versions or old.uploads:
             self.deletions += 1
         row.register = register
@@ -302,6 +324,7 @@ class RegisterRows:
         batch.heads[key] = _head_row(key, register, encoded, row)
         if old.versions:
             batch.replaced[key] = state
+        # A chosen flag that is still to be written belongs to the old state.
         batch.chosen.discard(key)
         self.chosen_flags.drop(key)
         self.chosen_flags.write_if_due()
@@ -364,18 +387,20 @@ class RegisterRows:
             self._update_uploads(key, row, old, register.state)
         if write.brings_outdated:
             self.outdated.note_arrival()
+        # These are the parts whose shards the drive may lack.
         for part in write.repair:
             batch.repair[part.data_id, write.holding.position] = owner_row(key)
             if write.holding.role is DriveRole.LEARNER:
                 batch.moving.add((part.data_id, write.holding.position))
 
     def put_ceiling(self, ceiling_ms: int) -> None:
-        """Adds the acceptor's new ceiling to the open batch."""
+        """Adds the acceptor's new ceiling, the upper bound on the ballots that it has promised, to the open batch."""
         self._commits.batch.ctl["ceiling_ms"] = b"%d" % ceiling_ms
         self.ceiling_seq = self._commits.seq
         self.clock.follow_ceiling()
 
     def _update_uploads(self, key: RowKey, row: Row, old: KeyState, new: KeyState) -> None:
+        """Notes in `row` which uploads the new state closes, and updates the table of the keys with open uploads."""
         if old.uploads == new.uploads:
             return
         still_open = {upload.upload_id for upload in new.uploads}
@@ -392,10 +417,11 @@ class RegisterRows:
         row.register = register
         head = batch.heads.get(key)
         if row.has_old_lists and self.bodies.drop_old_lists(row, register.state):
+            # The row has fewer bodies now, so all of it is written again.
             batch.heads[key] = _head_row(key, register, encode_state(register.state), row)
             row.flag_seq = self._commits.seq
             self._commits.schedule()
-        elif head is not None:
+        elif head is not None:  # the row is still in the open batch, so the flag costs nothing
             batch.heads[key] = replace(head, flags=head.flags | CHOSEN)
             row.flag_seq = self._commits.seq
         else:
@@ -407,7 +433,10 @@ class RegisterRows:
         self.outbox.note_chosen(key, register)
 
     def drop_changes(self, message: DropChanges) -> None:
-        """Removes queued changes from rows, which keep their ballots. Nothing waits for this write."""
+        """Removes changes that the change feed has collected from their rows, which keep their ballots.
+
+        Nothing waits for this write.
+        """
         for named in message.rows:
             row = self.cache.get(named.row)
             if row is not None:
@@ -416,6 +445,7 @@ class RegisterRows:
                 self.with_row(named.row, partial(self._drop_changes, message, named), ignore_reply)
 
     def _drop_changes(self, message: DropChanges, named: RowAt, row: Row) -> None:
+        """Does the work of `drop_changes` for one row. The write joins the next commit that is made anyway."""
         held = row.register
         key = named.row
         batch = self._commits.batch
@@ -430,7 +460,7 @@ class RegisterRows:
         row.flag_seq = self._commits.seq
         if key in batch.heads:
             batch.heads[key] = _head_row(key, register, encoded, row)
-        else:
+        else:  # updating the stored row in place is cheaper than replacing it
             bodies = pack_bodies(row.body_rowids.items())
             batch.states[key] = HeadRow(
                 key, held.ballot, _flags_of(register) | row.tag, encoded, bodies
@@ -455,10 +485,11 @@ class RegisterRows:
 
     def update_tag(self, key: RowKey, row: Row) -> None:
         """Writes a row again if it was tagged before a split. A corrupt row is tagged by its repair."""
-        if row.tag != self._find_tag(key, row):
+        if row.tag != self._find_tag(key):
             self.write_again(key, row)
 
-    def _find_tag(self, key: RowKey, row: Row) -> int:
+    def _find_tag(self, key: RowKey) -> int:
+        """Returns the tag that names the row's partition under the current layout."""
         holdings = self._acceptor.holdings
         return holdings.tag_of(holdings.locate(key))
 
@@ -468,7 +499,7 @@ class RegisterRows:
         batch = self._commits.batch
         if register is None or register.ballot == BALLOT_ZERO:
             return
-        row.tag = self._find_tag(key, row)
+        row.tag = self._find_tag(key)
         row.flag_seq = self._commits.seq
         batch.heads[key] = _head_row(key, register, encode_state(register.state), row)
         batch.chosen.discard(key)
@@ -476,12 +507,12 @@ class RegisterRows:
         self._commits.schedule()
 
     def forget_departed(self) -> None:
-        """Empties the queues in memory of rows whose partitions have left the drive."""
+        """Drops the missing and undecided rows of the partitions that have left the drive, or are leaving it."""
         holdings = self._acceptor.holdings
 
         def is_needed(key: RowKey) -> bool:
-            place = holdings.find(key)
-            return place is not None and place.role is not DriveRole.FORMER
+            holding = holdings.find(key)
+            return holding is not None and holding.role is not DriveRole.FORMER
 
         self.missing.keep_only(is_needed)
         self.undecided.keep_only(is_needed)
@@ -496,12 +527,18 @@ class RegisterRows:
 
 
 def _head_row(key: RowKey, register: Register, encoded: bytes, row: Row) -> HeadRow:
+    """Returns a register in the form in which the index stores it. `encoded` is its encoded state."""
     bodies = pack_bodies(row.body_rowids.items()) if row.body_rowids else b""
     counts = count_register(key, register.state)
     return HeadRow(key, register.ballot, _flags_of(register) | row.tag, encoded, bodies, counts)
 
 
 def _flags_of(register: Register) -> int:
+    """Returns the flags by which the index selects rows without decoding their states.
+
+    LIVE means that the newest version is an object, and GONE that the key has neither versions nor uploads. CHANGES
+    means that the state holds changes for the change feed.
+    """
     state = register.state
     if state.versions:
         flags = 0 if state.versions[0].delete_marker else LIVE

@@ -57,9 +57,8 @@ from cluster.register.messages import (
 )
 from cluster.register.records import BodyId, Register
 
-_ALL_DRIVES = 0xFFFFFFFF
-_ROWS_AT_A_TIME = 256
-_OF_A_ROW = (Accept, Learn, Prepare, Query, ReadBody)  # the most frequent first
+_ALL_POSITIONS = 0xFFFFFFFF
+_SINGLE_ROW_REQUESTS = (Accept, Learn, Prepare, Query, ReadBody)  # the most frequent first
 
 
 class Registers:
@@ -81,6 +80,10 @@ class Registers:
         on_write: Callable[[RowKey], None],
         losses: Callable[[], Losses],
     ) -> None:
+        """Assembles the parts that handle the messages. See RegisterRows for most of the arguments.
+
+        `on_layout` is called when a new layout has taken effect, and `losses` returns what the index has lost.
+        """
         self._acceptor = acceptor
         self._commits = commits
         self._reads = reads
@@ -118,6 +121,7 @@ class Registers:
         self.lost_rows = LostRows(acceptor, commits, self.rows, self._comparison, losses)
 
     def _follow_layout(self) -> None:
+        """Adapts the queues to a layout that has just taken effect, and tells the drive about it."""
         self.rows.forget_departed()
         self.rows.unreferenced.note_layout()
         self._on_layout()
@@ -129,7 +133,7 @@ class Registers:
 
     @property
     def is_in_sync(self) -> bool:
-        """See HostedDrive."""
+        """Whether the drive knows of no row that it or another drive has missed, and of none that is undecided."""
         return self.rows.hints.is_empty and not self.rows.missing and not self.rows.undecided
 
     @property
@@ -138,10 +142,13 @@ class Registers:
         return self._acceptor.is_gc_paused
 
     def handle(self, request: Request, reply: ReplyTo) -> Withdraw | None:
-        """Handles one message, and replies once the state that the reply reflects is durable."""
+        """Handles one message, and replies once the state that the reply reflects is durable.
+
+        For a read that has to wait, it may return a function that withdraws the request.
+        """
         if self._commits.is_full or self._reads.is_full:
             reply(Failed("the drive is overloaded"))
-        elif isinstance(request, _OF_A_ROW):
+        elif isinstance(request, _SINGLE_ROW_REQUESTS):
             on_row = self._on_row[type(request)]
             row = self._cache.get(request.row)
             if row is not None:
@@ -178,17 +185,22 @@ class Registers:
         return is_more
 
     def drop_caches(self) -> None:
-        """See HostedDrive."""
+        """Frees the memory of the row cache, of the acceptor's promises and of the history of purges."""
         self.rows.drop_caches()
         self._acceptor.forget_promises()
         self._comparison.forget_purges()
 
     def _read_body(self, request: ReadBody, reply: ReplyTo, row: Row) -> None:
-        """Replies without data only if the body is certainly missing or corrupt, and then has the row repaired."""
+        """Replies with a body of the row.
+
+        The reply lacks the data only if the body is certainly missing or corrupt. If the row refers to it, the row is
+        then queued for repair.
+        """
 
         def on_read(data: bytes | None) -> None:
             rowid = row.body_rowids.get(request.body)
             if data is None and rowid is not None:
+                # The first read does not tell a corrupt body from a failed read, so it is repeated.
                 self._reads.submit(lambda index: index.body(rowid), partial(on_reread, rowid))
                 return
             if data is None and row.register and request.body in row.register.state.body_ids():
@@ -204,6 +216,10 @@ class Registers:
         self.rows.bodies.read(request.row, row, request.body, on_read)
 
     def _query(self, request: Query, reply: ReplyTo, row: Row) -> None:
+        """Replies with the register, and on request with the newest version's inline data or small shards.
+
+        Sending those along saves the coordinator of a small GET a round trip.
+        """
         refusal = self._acceptor.check_request(request)
         if refusal is not None:
             reply(refusal)
@@ -217,6 +233,7 @@ class Registers:
             register = self._acceptor.show(register)
         live = register.state.live
         wants_body = request.bodies and live is not None and live.tiered is None
+        # A body with a `count` is a list of parts, rather than the data of an inline object.
         if wants_body and live is not None and live.body is not None and not live.body.count:
             body = live.body.id
             self.rows.bodies.read(
@@ -235,10 +252,15 @@ class Registers:
     def _answer_value(
         self, row: Row, register: Register, body: BodyId, data: bytes | None, reply: ReplyTo
     ) -> None:
+        """Replies with the register and its inline body, or without the body if `data` could not be read."""
         bodies: Mapping[BodyId, bytes] = {} if data is None else {body: data}
         self.rows.reply_when_durable(row.seq, reply, Value(register, bodies))
 
     def _prepare(self, request: Prepare, reply: ReplyTo, row: Row) -> None:
+        """Handles the first phase of Paxos. A promise is sent once the row and the acceptor's ceiling are durable.
+
+        Promises themselves are kept only in memory. The ceiling is an upper bound on them that survives a restart.
+        """
         decision = self._acceptor.prepare(
             request, CORRUPT if row.register is None else row.register
         )
@@ -251,24 +273,29 @@ class Registers:
         self.rows.reply_when_durable(max(row.seq, self.rows.ceiling_seq), reply, decision.reply)
 
     def _accept(self, request: Accept, reply: ReplyTo, row: Row) -> None:
+        """Handles the second phase of Paxos, and replies once the accepted state is durable.
+
+        A drive that is rebuilding the partition stores the state too, but its reply does not count as a vote.
+        """
         held = CORRUPT if row.register is None else row.register
-        bodies = row.body_rowids and self.rows.bodies.list_intact(row)
-        decision = self._acceptor.accept(request, held, bodies)
+        intact_bodies = self.rows.bodies.list_intact(row) if row.body_rowids else ()
+        decision = self._acceptor.accept(request, held, intact_bodies)
         if isinstance(decision, WriteRow):
             self.rows.write(request.row, row, decision)
-        elif not isinstance(decision, Accepted):
+        elif not isinstance(decision, Accepted):  # which would mean that it has the state already
             reply(decision)
             return
         seq = max(row.seq, self._commits.durable)
         holdings = self._acceptor.holdings
-        place = decision.holding if isinstance(decision, WriteRow) else holdings.find(request.row)
-        counts = place is not None and place.role is not DriveRole.REBUILDING
-        self.rows.reply_when_durable(seq, reply, Accepted(seq) if counts else REBUILDING)
+        holding = decision.holding if isinstance(decision, WriteRow) else holdings.find(request.row)
+        has_vote = holding is not None and holding.role is not DriveRole.REBUILDING
+        self.rows.reply_when_durable(seq, reply, Accepted(seq) if has_vote else REBUILDING)
         self._commits.launch_early()
 
     def _learn(self, request: Learn, reply: ReplyTo, row: Row) -> None:
-        place = self._acceptor.holdings.find(request.row)
-        if place is None:
+        """Marks a row as chosen at the given ballot, or as missing if the drive lacks that state."""
+        holding = self._acceptor.holdings.find(request.row)
+        if holding is None:
             reply(Done())
             return
         held = CORRUPT if row.register is None else row.register
@@ -277,21 +304,25 @@ class Registers:
             self.rows.mark_chosen(request.row, row, decision)
         elif row.register is not None and self._acceptor.misses(request, held):
             self.rows.missing.add(request.row, request.ballot)
-        if request.acceptors != -1:
-            self._keep_hints(request, row.register)
+        if request.acceptors != -1:  # the set of the drives that have accepted is final
+            self._store_hint(request, row.register)
         reply(Done())
 
-    def _keep_hints(self, request: Learn, register: Register | None) -> None:
+    def _store_hint(self, request: Learn, register: Register | None) -> None:
+        """Records which drives have not accepted the chosen state, so that anti-entropy delivers it to them."""
         if register is not None and register.chosen and register.ballot > request.ballot:
             return  # only the hint for the later state matters
-        self.rows.hints.put(request.row, ~request.acceptors & _ALL_DRIVES)
+        self.rows.hints.put(request.row, ~request.acceptors & _ALL_POSITIONS)
         self.rows.chosen_flags.write()  # a hint is delivered only if its row is marked chosen
 
     def _fence(self, request: Fence, reply: ReplyTo) -> None:
+        """Raises the epoch below which a bucket's requests are refused, or marks it as deleted, and replies durably."""
         if self._acceptor.fence(request):
             epoch = self._acceptor.control.fences[request.bucket]
             self._commits.batch.fences[request.bucket] = (epoch, request.dead)
             self._commits.schedule()
-        vote = (self._acceptor.check_vote(request.epoch) if request.epoch else None) or Done()
+        # A drive without a vote stores the fence too, but must not count towards the sender's quorum.
+        refusal = self._acceptor.check_vote(request.epoch) if request.epoch else None
+        vote = refusal or Done()
         # An earlier fence may not be durable yet.
         self._commits.when_durable(self._commits.newest, lambda ok: reply(vote if ok else LOST))

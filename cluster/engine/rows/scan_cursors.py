@@ -54,7 +54,10 @@ class ScanCursors:
         return self._cursors.get(scan)
 
     def note(self, scan: str, row: RowKey | None) -> None:
-        """Records where a scan goes on, which must have been loaded."""
+        """Records the row at which a scan goes on, or None if its pass has ended. `load` must have been called first.
+
+        The cursors are saved at most once a minute, and only on a drive that has stored a layout.
+        """
         if row is None:
             self._cursors.pop(scan, None)
         else:
@@ -66,4 +69,5 @@ class ScanCursors:
             before = self._commits.newest
             self._commits.batch.ctl[_NAME] = msgspec.msgpack.encode(self._stored)
             self._commits.schedule()
+            # The difference is 1 if the batch had nothing else, and otherwise 0.
             self._saves += self._commits.newest - before

@@ -64,7 +64,7 @@ class ShardRows:
 
     @property
     def is_recoding(self) -> bool:
-        """Whether the drive works, and its layout has a change of the code."""
+        """Whether the drive has not failed, and its layout is in the middle of a change of the erasure code."""
         layout = self._registers.holdings.layout
         return not self._commits.failed and layout is not None and layout.code_change is not None
 
@@ -135,6 +135,7 @@ class ShardRows:
         self._commits.schedule()
 
     def _put(self, row: ShardRow, corruption: str) -> None:
+        """Does the work of `restore`, without scheduling a commit."""
         batch = self._commits.batch
         batch.shards.append(row)
         self._registers.rows.unreferenced.note_stored(row.data_id)
@@ -206,6 +207,7 @@ class ShardRows:
         """
 
         async def remove_strays(shards: Sequence[ShardRow]) -> None:
+            """Removes shards that no longer belong on the drive, after setting aside their corrupt files."""
             if set_aside is not None:
                 files = {shard.data_id: shard.position for shard in shards if shard.body is None}
                 corrupt = await self.read(lambda index: index.lacking(list(files)))
@@ -217,14 +219,14 @@ class ShardRows:
         is_more |= await self.cleanup.step(remove_strays)
         if self._registers.is_gc_paused:
             return 0.0 if is_more else None
-        now = self._registers.clock.now_ms() + early_ms
-        garbage = [] if self._no_garbage.is_known else await self._find_garbage(now, limit)
+        until_ms = self._registers.clock.now_ms() + early_ms
+        garbage = [] if self._no_garbage.is_known else await self._find_garbage(until_ms, limit)
         if garbage:
             shards = [shard for _, _, shards_of_body in garbage for shard in shards_of_body]
             await self._remove(shards, unlink, bodies=[data_id for data_id, _, _ in garbage])
-        if len(garbage) == limit:
+        if len(garbage) == limit:  # more is due, at least since the last of these was
             _, last_due_ms, _ = garbage[-1]
-            return (now - last_due_ms) / 1000
+            return (until_ms - last_due_ms) / 1000
         return 0.0 if is_more else None
 
     @property
@@ -239,13 +241,16 @@ class ShardRows:
         The parts of an object have the same due time, and are never split between pages.
         """
         commits = self._commits
+        # The index must show all garbage that has been marked so far.
         await commits.committed(commits.seq if commits.batch.garbage else commits.last_with_work)
         until = self._registers.clock.now_ms() + due_within_ms
 
         def read_page(index: IndexReads) -> dict[int, list[DataId]]:
             garbage = index.due_garbage(until, _GARBAGE_PAGE, after_ms)
             if len(garbage) == _GARBAGE_PAGE:
-                garbage = index.due_garbage(garbage[-1][1], sys.maxsize, after_ms)
+                # The page is extended to all bodies that share its last due time.
+                _, last_due_ms = garbage[-1]
+                garbage = index.due_garbage(last_due_ms, sys.maxsize, after_ms)
             return {
                 due: [body for body, _ in group] for due, group in groupby(garbage, itemgetter(1))
             }
@@ -297,11 +302,13 @@ class ShardRows:
         """Takes a step of the search for shards to which no row refers. Raises DriveError."""
         await self._registers.rows.unreferenced.step()
 
-    async def _find_garbage(self, now: int, limit: int) -> list[_DueGarbage]:
+    async def _find_garbage(self, until_ms: int, limit: int) -> list[_DueGarbage]:
+        """Returns up to `limit` garbage bodies that are due by `until_ms`, and notes whether there are none at all."""
+
         def find(index: IndexReads) -> tuple[list[_DueGarbage], bool]:
             due = [
                 (data_id, due_ms, index.shards_of(data_id))
-                for data_id, due_ms in index.due_garbage(now, limit)
+                for data_id, due_ms in index.due_garbage(until_ms, limit)
             ]
             return due, not index.due_garbage(sys.maxsize, 1)
 
@@ -316,7 +323,11 @@ class ShardRows:
         unlink: Callable[[Sequence[ShardKey]], Awaitable[None]],
         bodies: Sequence[DataId] = (),
     ) -> None:
-        """Removes shards, and the garbage entries, repairs and reference checks of `bodies`."""
+        """Durably removes shards, and the garbage entries, repairs and reference checks of `bodies`. Raises DriveError.
+
+        `unlink` removes the files before the rows are deleted, so that a crash leaves no file without a row. In
+        between, a read that misses such a file does not queue it for repair.
+        """
         removing = {(shard.data_id, shard.position) for shard in shards}
         self._removing |= removing
         try:

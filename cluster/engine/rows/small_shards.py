@@ -13,7 +13,7 @@ from cluster.layout.document import Layout
 from cluster.register.records import Part
 
 _MAX_WAITING = 256  # requests; this bounds the memory of one statement's result
-_Found = list[Mapping[int, bytes]]  # for the first requests that wait
+_Results = list[Mapping[int, bytes]]  # for the first requests that wait
 _Then = Callable[[Mapping[int, bytes]], None]
 
 
@@ -48,13 +48,20 @@ class SmallShards:
         if len(self._waiting) == 1:
             self._reads.submit(self._read_waiting, self._deliver)
 
-    def _read_waiting(self, index: IndexReads) -> _Found:
-        """Runs in the reader's thread, while more requests may be appended."""
+    def _read_waiting(self, index: IndexReads) -> _Results:
+        """Returns the shards for each request that waits, in order.
+
+        It runs in the reader's thread, while the Trio thread may append further requests.
+        """
         data = [data_id for data_id, _ in self._waiting.copy()]
         shards = index.small_shards(data)
         return [shards.get(data_id, {}) for data_id in data]
 
-    def _deliver(self, results: _Found | None, _error: str) -> None:
+    def _deliver(self, results: _Results | None, _error: str) -> None:
+        """Answers the requests that a read has covered, and starts the next read if others have arrived meanwhile.
+
+        If the read has failed, `results` is None, and all waiting requests get no shards.
+        """
         results = results or [{} for _ in self._waiting]
         answered = self._waiting[: len(results)]
         self._waiting = self._waiting[len(results) :]

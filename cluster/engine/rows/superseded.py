@@ -56,8 +56,8 @@ class SupersededData:
         which the record lists the data that each of its recent operations removed.
         """
         state = register.state
-        is_simple = not (row.superseded or row.old_lists or row.closed_uploads or row.has_gap)
-        if is_simple and not (state.ring and state.ring[-1].removed):
+        has_no_notes = not (row.superseded or row.old_lists or row.closed_uploads or row.has_gap)
+        if has_no_notes and not (state.ring and state.ring[-1].removed):
             return  # it replaced nothing, or a small object
         still_open = {upload.upload_id for upload in state.uploads}
         if not is_part(key):
@@ -113,40 +113,44 @@ class SupersededData:
     def _discard_list(
         self, key: RowKey, row: Row, chosen: Register, rowid: int, upload: UploadId | None
     ) -> None:
-        """Drops an old part list and discards its parts, except those that the upload's object still uses.
+        """Deletes the old part list at `rowid`, and discards its parts, except those that the chosen state still uses.
 
-        The object has a different list if some of its parts were recoded. Earlier copies are left to their reference
-        checks, because a list with copies that was not chosen may be proposed again.
+        If the state still has the version that `upload` created, then the list was replaced because some parts were
+        recoded, and the new list is read first. Only final parts are then discarded. Copies from an earlier attempt at
+        recoding are left to their reference checks, because a list with copies that was not chosen may be proposed
+        again.
         """
-        referred = set(record_data(chosen.state))
-        made = _find_made_by(upload, chosen.state) if upload else None
-        new_list = _part_list_of(made)
-        has_list = new_list is not None
+        still_used = set(record_data(chosen.state))
+        version = _find_made_by(upload, chosen.state) if upload else None
+        new_list = _part_list_of(version)
+        was_recoded = new_list is not None
 
-        def on_old(data: bytes | None, _: str) -> None:
+        def on_old_list(data: bytes | None, _: str) -> None:
             if data is not None:
                 parts = [
                     part
                     for part in decode_parts(data)
-                    if made is None or part.intro <= final_below(made)
+                    if version is None or part.intro <= final_below(version)
                 ]
-                self.discard({part.data_id for part in parts} - referred, is_recoded=has_list)
-                self._reference_checks.on_unreferenced(key, parts, referred, upload, chosen.ballot)
+                self.discard({part.data_id for part in parts} - still_used, is_recoded=was_recoded)
+                self._reference_checks.on_unreferenced(
+                    key, parts, still_used, upload, chosen.ballot
+                )
             self._commits.batch.drop_bodies.add(rowid)
             self._commits.schedule()
 
-        def on_new(data: bytes | None) -> None:
+        def on_new_list(data: bytes | None) -> None:
             if data is None:
                 # The new list may reference any part, so a search must find the unused ones.
-                on_old(None, "")
+                on_old_list(None, "")
             else:
-                referred.update(part.data_id for part in decode_parts(data))
-                self._reads.submit(lambda index: index.body(rowid), on_old)
+                still_used.update(part.data_id for part in decode_parts(data))
+                self._reads.submit(lambda index: index.body(rowid), on_old_list)
 
         if new_list is not None:
-            self._read_body(key, row, new_list, on_new)
+            self._read_body(key, row, new_list, on_new_list)
         else:
-            self._reads.submit(lambda index: index.body(rowid), on_old)
+            self._reads.submit(lambda index: index.body(rowid), on_old_list)
 
     def _close_upload(self, key: RowKey, upload: UploadId, row: Row, register: Register) -> None:
         """Deletes the part rows of a closed upload, and discards the parts that the object does not use.
@@ -154,20 +158,21 @@ class SupersededData:
         If the object may have moved to a spill register, this is left to healing, which can read that register.
         """
         state = register.state
-        referred = set(record_data(state))
+        still_used = set(record_data(state))
         bucket = bucket_of(key)
         # This is not always the newest version, since others may have been added before this state was chosen.
-        made = _find_made_by(upload, state)
-        if made is None and may_have_moved(upload, state):
+        version = _find_made_by(upload, state)
+        if version is None and may_have_moved(upload, state):
             return
         start = part_row(bucket, upload, 0)
         stop = end_of(bucket + b"p" + upload)
 
         def on_read(rows: list[ScanRow] | None, _: str) -> None:
+            """Deletes a page of part rows, and reads the next one. After a failed read, healing deletes the rest."""
             if rows is None:
                 return
             for row_of_part in rows:
-                self._delete_part(row_of_part, referred, upload, register.ballot)
+                self._delete_part(row_of_part, still_used, upload, register.ballot)
             if len(rows) == PARTS_AT_ONCE:
                 read_parts(RowKey(rows[-1].row + b"\0"))
 
@@ -178,10 +183,10 @@ class SupersededData:
             # An unreadable list may reference any of the parts. Healing then reads it from other drives and drops
             # the part rows.
             if data is not None:
-                referred.update(part.data_id for part in decode_parts(data))
+                still_used.update(part.data_id for part in decode_parts(data))
                 read_parts(start)
 
-        part_list = _part_list_of(made)
+        part_list = _part_list_of(version)
         if part_list is not None:
             self._read_body(key, row, part_list, on_list)
         else:
@@ -190,7 +195,10 @@ class SupersededData:
     def _delete_part(
         self, stored: ScanRow, referred: set[DataId], upload: UploadId, chosen: Ballot
     ) -> None:
-        """Deletes one part row of a closed upload, and discards its data unless that is in `referred`."""
+        """Deletes one part row of a closed upload, and discards its data unless that is in `referred`.
+
+        `chosen` is the ballot of the state that closed the upload. A corrupt row is left alone.
+        """
         try:
             state = decode_state(stored.encoded)
         except msgspec.DecodeError:
@@ -217,7 +225,7 @@ def _part_list_of(version: Version | None) -> BodyId | None:
 
 
 def _find_recoded(state: KeyState) -> set[DataId]:
-    """Returns the data that the last change of a state has replaced by a copy."""
+    """Returns the data that the last change of a state has replaced by a copy in another erasure code."""
     if not state.ring or not state.ring[-1].removed:
         return set()
     last = state.ring[-1]

@@ -45,6 +45,7 @@ class SyncCheckpoints:
     def save(self, key_space: KeySpace, checkpoint: SyncCheckpoint) -> None:
         """Adds a checkpoint to the next commit. The drive must have acknowledged all rows that it covers."""
         saved = (self._saved or {}) | {(key_space, checkpoint.since): checkpoint}
-        self._saved = dict(sorted(saved.items(), key=lambda item: item[1].since)[-_KEPT:])
+        oldest_first = sorted(saved, key=lambda sync: saved[sync].since)
+        self._saved = {sync: saved[sync] for sync in oldest_first[-_KEPT:]}
         self._commits.batch.ctl[_NAME] = msgspec.msgpack.encode(self._saved)
         self._commits.schedule()

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
-from itertools import islice, takewhile
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
@@ -89,7 +89,10 @@ class UnreferencedShards:
             self._remember(data_id, None)
 
     def note_part(self, row: RowKey, state: KeyState) -> None:
-        """Remembers the data in a state of a part's register, which proves nothing once its upload has ended."""
+        """Remembers the data that the register of a part refers to, so that it is examined soon.
+
+        That reference does not keep the data alive, because the upload may have ended.
+        """
         for data_id in sorted(record_data(state)):
             self._remember(data_id, row)
 
@@ -111,10 +114,19 @@ class UnreferencedShards:
         self._voted = voted
 
     def _list_votes(self) -> set[tuple[PartitionId, int]]:
-        places = self._acceptor.holdings.held.values()
-        return {(place.partition, place.since) for place in places if place.role is DriveRole.VOTER}
+        """Returns the partitions in which the drive votes, each with the epoch since which it has held them."""
+        held = self._acceptor.holdings.held.values()
+        return {
+            (holding.partition, holding.since)
+            for holding in held
+            if holding.role is DriveRole.VOTER
+        }
 
     def _remember(self, data_id: DataId, row: RowKey | None) -> None:
+        """Queues a body to be examined in a few seconds, or requests a pass over all shards if the queue is full.
+
+        `row` is the register of the part that has referred to the body, if there is one.
+        """
         self._new.pop(data_id, None)
         if len(self._new) < _MAX_NEW:
             self._new[data_id] = _NewBody(trio.current_time() + _COMMIT_SECONDS, row)
@@ -134,10 +146,16 @@ class UnreferencedShards:
             await self._continue_pass()
 
     def _list_due(self, now: float) -> dict[DataId, _NewBody]:
-        oldest = islice(self._new.items(), _PAGE_BODIES)
-        return dict(takewhile(lambda item: item[1].due <= now, oldest))
+        """Returns a page of the new bodies whose records should have arrived by `now`, oldest first."""
+        due = {}
+        for data_id, body in islice(self._new.items(), _PAGE_BODIES):
+            if body.due > now:
+                break
+            due[data_id] = body
+        return due
 
     async def _examine(self, due: Mapping[DataId, _NewBody]) -> None:
+        """Takes these bodies out of the queue, and adds a reference check for each to which no row refers."""
         part_rows = {data_id: body.part_row for data_id, body in due.items() if body.part_row}
         find = partial(_find_among, list(due), part_rows)
         unreferenced = await self._reads.run_scan(find)
@@ -150,13 +168,14 @@ class UnreferencedShards:
                 self._checks.add_unreferenced(data_id, unreferenced[data_id], upload)
 
     def _begin_pass(self) -> None:
-        """Plans a pass that begins with the last day, because that has nearly all that a crash leaves."""
+        """Plans a pass over all shards. The recent ones come first, as they include nearly all that a crash leaves."""
         self._needs_pass = False
         old = _first_id_at(self._checks.old_before_ms)
         newest = _first_id_at(self._clock.hybrid_ms() + _SOON_MS)
         self._pass += [_Range(old, newest), _Range(NO_DATA_ID, old)]
 
     async def _continue_pass(self) -> None:
+        """Searches the next pages of the pass for a limited time, and sets the pause that follows."""
         begun = trio.current_time()
         for _ in range(_STEP_PAGES):
             after, last = self._pass[0]
@@ -172,13 +191,14 @@ class UnreferencedShards:
         self._paused_until = ended + _PAUSE_FACTOR * (ended - begun)
 
     async def search_old(self, after: DataId, last: DataId) -> None:
-        """Examines the bodies in (after, last] that the age rule has decided. Raises DriveError.
+        """Examines those bodies in (after, last] that are too old to get their first reference. Raises DriveError.
 
         The scrubber calls it for all shards, which finds those whose rows were lost with a part of the index.
         """
         await self._search(after, min(last, _first_id_at(self._checks.old_before_ms)))
 
     async def _search(self, after: DataId, last: DataId) -> None:
+        """Adds a reference check for each unreferenced body in (after, last] that is not waiting for its record."""
         find = partial(_find_between, after, last)
         for data_id, owner in (await self._reads.run_scan(find)).items():
             if data_id not in self._new:
@@ -186,15 +206,18 @@ class UnreferencedShards:
 
 
 def _first_id_at(hybrid_ms: int) -> DataId:
+    """Returns the smallest data id that can be created at a hybrid time. An id begins with its time of creation."""
     return DataId(hybrid_ms.to_bytes(6, "big") + bytes(10))
 
 
 def _find_page_end(after: DataId, last: DataId, index: IndexReads) -> DataId:
+    """Returns the data id at which the page of bodies after `after` ends, which is at most `last`."""
     shards = index.shards_after(after, _PAGE_BODIES)
     return last if len(shards) < _PAGE_BODIES else min(last, shards[-1].data_id)
 
 
 def _find_between(after: DataId, last: DataId, index: IndexReads) -> dict[DataId, RowKey]:
+    """Returns the unreferenced bodies in (after, last] that have no check yet, each with the row of its key."""
     return _find_unreferenced(index.unchecked_bodies(after, last), {}, index)
 
 
@@ -203,9 +226,12 @@ def _find_among(
     part_rows: Mapping[DataId, RowKey],
     index: IndexReads,
 ) -> dict[DataId, RowKey]:
+    """Like `_find_between`, for the given bodies. `part_rows` has the register of each that is known to be a part."""
     owners: dict[DataId, RowKey] = {}
     for data_id in bodies:
-        if owner := index.unchecked_bodies(DataId(data_id[:-1]), data_id).get(data_id):
+        just_before = DataId(data_id[:-1])  # a prefix sorts before the id itself
+        owner = index.unchecked_bodies(just_before, data_id).get(data_id)
+        if owner:
             owners[data_id] = owner
     return _find_unreferenced(owners, part_rows, index)
 
@@ -232,23 +258,28 @@ def _find_unreferenced(
 def _without_referenced(
     bodies: set[DataId], head: HeadRow, part_rows: Mapping[DataId, RowKey], index: IndexReads
 ) -> set[DataId]:
-    """Returns those of a key's bodies that neither its versions nor its open uploads reference."""
+    """Returns those of a key's bodies that neither its versions nor its open uploads reference.
+
+    It looks in the places in the order of their cost, and stops when no body is left: in the record `head`, in its part
+    lists, in the spill registers with its older versions, and in the part rows of its uploads.
+    """
     state = decode_state(head.state)
-    left = bodies - record_data(state)
-    if left:
-        left -= _read_named_data(head, index)
-    if left and state.spilled is not None:
-        ballot = Ballot(data_id_hlc(max(left)) + _SOON_MS, 0, 0)
+    unreferenced = bodies - record_data(state)
+    if unreferenced:
+        unreferenced -= _read_named_data(head, index)
+    if unreferenced and state.spilled is not None:
+        # Spill registers sort newest first, so the scan begins at the latest time at which a body was likely committed.
+        ballot = Ballot(data_id_hlc(max(unreferenced)) + _SOON_MS, 0, 0)
         for spill in index.scan_heads(*spills_from(head.row, ballot.pack()), _SPILLS_READ):
             if spill.flags & CHOSEN:
-                left -= _read_named_data(spill, index)
-    if left and state.uploads:
-        if left <= part_rows.keys():
-            rows = {part_rows[data_id] for data_id in left}
-            left -= _read_parts(rows, state, index)
+                unreferenced -= _read_named_data(spill, index)
+    if unreferenced and state.uploads:
+        if unreferenced <= part_rows.keys():
+            rows = {part_rows[data_id] for data_id in unreferenced}
+            unreferenced -= _read_parts(rows, state, index)
         else:
-            left -= _scan_parts(head.row, state, index)
-    return left
+            unreferenced -= _scan_parts(head.row, state, index)
+    return unreferenced
 
 
 def _read_named_data(head: HeadRow, index: IndexReads) -> set[DataId]:
@@ -273,7 +304,8 @@ def _scan_parts(owner: RowKey, key_state: KeyState, index: IndexReads) -> set[Da
     bucket = bucket_of(owner)
     heads: list[HeadRow] = []
     for upload in key_state.uploads:
-        if wanted := MAX_PART_NUMBER - len(heads):
+        wanted = MAX_PART_NUMBER - len(heads)
+        if wanted:
             start = part_row(bucket, upload.upload_id, 0)
             stop = part_row(bucket, upload.upload_id, MAX_PART_NUMBER + 1)
             heads += index.scan_heads(start, stop, wanted)

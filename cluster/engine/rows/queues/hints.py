@@ -10,6 +10,7 @@ from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import IndexReads
 from cluster.layout.partitions import SYSTEM
+from cluster.layout.position_set import PositionSet
 from cluster.layout.votes import voters_of
 from cluster.register.anti_entropy import DropHints, ListHints, RowAt, RowPage
 from cluster.register.holdings import Holdings
@@ -24,7 +25,7 @@ class _FoundHints(msgspec.Struct, frozen=True):
     """A page of the hints for one drive."""
 
     page: RowPage
-    undecided: list[tuple[RowAt, int]]  # with their flags
+    undecided: list[RowAt]  # hinted rows that lack the chosen flag
     rowless: list[RowKey]  # hints that were written after their row was deleted
     is_empty: bool  # there are no hints for any drive
 
@@ -54,7 +55,7 @@ class HintedHandoff:
         request: ListHints,
         holdings: Holdings,
         reply: ReplyTo,
-        on_undecided: Callable[[RowAt, int], None],
+        on_undecided: Callable[[RowAt], None],
     ) -> Withdraw | None:
         """Replies with a page of the rows that one drive has missed.
 
@@ -66,42 +67,46 @@ class HintedHandoff:
             return None
         durable = self._commits.durable
 
-        def on_read(found: _FoundHints | None, error: str) -> None:
-            if found is None:
+        def on_read(hints: _FoundHints | None, error: str) -> None:
+            if hints is None:
                 reply(Failed(error))
                 return
-            is_current = self._last_put <= durable
-            self.is_empty = found.is_empty and is_current
-            if is_current:
-                for key in found.rowless:
+            saw_all_hints = self._last_put <= durable
+            self.is_empty = hints.is_empty and saw_all_hints
+            if saw_all_hints:
+                for key in hints.rowless:
                     self.put(key, 0)
-            for row, flags in found.undecided:
-                on_undecided(row, flags)
-            reply(found.page)
+            for row in hints.undecided:
+                on_undecided(row)
+            reply(hints.page)
 
         return self._reads.submit_scan(partial(_find_hints, request, holdings), on_read)
 
     def drop(self, request: DropHints, rows: Sequence[RowKey], reply: ReplyTo) -> None:
-        """Removes one drive from the hints of the given rows."""
+        """Removes the drive at `request.position` from the hints of the given rows, and replies with Done.
+
+        Positions that the partition no longer has are removed as well. The hints are read first, so one that is
+        replaced during the read is left as it is.
+        """
         commits = self._commits
         in_flight = commits.in_flight.hints if commits.in_flight is not None else {}
         # The read may miss hints that are not durable yet, so those are left for a later request.
         stored = [row for row in rows if row not in commits.batch.hints and row not in in_flight]
         self._dropping += 1
 
-        def on_read(found: dict[RowKey, int] | None, error: str) -> None:
+        def on_read(hints: dict[RowKey, int] | None, error: str) -> None:
             self._dropping -= 1
-            outdated = set(self._put_meanwhile)
+            replaced = set(self._put_meanwhile)
             if not self._dropping:
                 self._put_meanwhile.clear()
-            if found is None:
+            if hints is None:
                 reply(Failed(error))
                 return
             batch = self._commits.batch
-            all_positions = (1 << request.places) - 1
-            for row, missed in found.items():
-                if row not in batch.hints and row not in outdated:
-                    batch.hints[row] = missed & all_positions & ~(1 << request.position)
+            other_positions = PositionSet.first(request.places) - PositionSet.of([request.position])
+            for row, missed in hints.items():
+                if row not in batch.hints and row not in replaced:
+                    batch.hints[row] = (PositionSet(missed) & other_positions).bitmap
                     self._commits.schedule()
                     self._last_put = self._commits.seq
                     self.is_empty = False
@@ -111,54 +116,65 @@ class HintedHandoff:
 
 
 def find_hinted_drives(index: IndexReads, holdings: Holdings) -> dict[DriveId, int]:
-    """Returns Backlog.behind. Blocking."""
+    """Returns the drives that a sample of the hints is for, each with the time of the oldest write that it missed.
+
+    That is a hybrid time in milliseconds, estimated from a few rows, or 0 if these are corrupt. The call blocks.
+    """
     hints = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS))
     layout = holdings.layout
     missed: dict[DriveId, list[RowKey]] = {}
     for row in index.flags_of(list(hints)):
         holding = holdings.find(row)
-        positions = layout.partition(holding.partition).positions if layout and holding else ()
-        for number, position in enumerate(positions):
-            if hints[row] >> number & 1:
+        if layout is None or holding is None:
+            continue
+        missed_by = PositionSet(hints[row])
+        for number, position in enumerate(layout.partition(holding.partition).positions):
+            if number in missed_by:
                 missed.setdefault(position.drive, []).append(row)
 
-    def date(rows: Sequence[RowKey]) -> int:
+    def find_oldest_ms(rows: Sequence[RowKey]) -> int:
         heads = index.heads(rows[:_DATED_HINTS]).values()
         return min((head.ballot.hlc for head in heads if head is not None), default=0)
 
-    return {drive: date(rows) for drive, rows in missed.items()}
+    return {drive: find_oldest_ms(rows) for drive, rows in missed.items()}
 
 
 def _find_hints(request: ListHints, holdings: Holdings, index: IndexReads) -> _FoundHints:
+    """Reads a page of hints, and returns the rows among them that the requested drive has missed. Blocking."""
     hints = dict(index.hints_after(request.after, request.stop, request.limit))
     flags = index.flags_of(list(hints))
-    layout = holdings.layout
-    system_drives = -1 if layout is None else (1 << len(voters_of(layout, SYSTEM).refs)) - 1
-
-    def was_missed(row: RowKey) -> bool:
-        if row < AFTER_SYSTEM and not hints[row] & system_drives:
-            # The hint names only drives that have left the system set, so any drive may drop it.
-            return True
-        if request.drive and layout is not None:
-            position = holdings.position_of(DriveId(request.drive), row)
-            if position is None:
-                return False
-            # Any drive may drop a hint that names only positions that a narrower code has dropped.
-            all_positions = (1 << (holdings.count_positions(row) or 0)) - 1
-            missed_by = hints[row] & all_positions
-            return not missed_by or bool(missed_by >> position & 1)
-        return bool(hints[row] >> request.position & 1)
-
-    heads = index.heads([row for row in flags if was_missed(row)])
+    heads = index.heads([row for row in flags if _is_for(request, holdings, row, hints[row])])
     missed = [head for _, head in sorted(heads.items()) if head is not None]
     return _FoundHints(
         page=RowPage(
             [RowAt(head.row, head.ballot) for head in missed if head.flags & CHOSEN],
             max(hints) if len(hints) == request.limit else None,
         ),
-        undecided=[
-            (RowAt(head.row, head.ballot), head.flags) for head in missed if not head.flags & CHOSEN
-        ],
+        undecided=[RowAt(head.row, head.ballot) for head in missed if not head.flags & CHOSEN],
         rowless=[row for row in hints if row not in flags and row not in index.losses],
         is_empty=not index.hints_after(RowKey(b""), None, 1),
     )
+
+
+def _is_for(request: ListHints, holdings: Holdings, row: RowKey, hint: int) -> bool:
+    """Returns whether the hint of a row is to be listed for the requested drive.
+
+    That is so if it names this drive. It is also so if it names no position that still exists, because then any drive
+    may drop it.
+    """
+    layout = holdings.layout
+    missed_by = PositionSet(hint)
+    if row < AFTER_SYSTEM:
+        members = missed_by
+        if layout is not None:
+            members &= PositionSet.first(len(voters_of(layout, SYSTEM).refs))
+        if not members:
+            return True  # its drives have left the system set
+    if not request.drive or layout is None:
+        return request.position in missed_by
+    position = holdings.position_of(DriveId(request.drive), row)
+    if position is None:
+        return False
+    # A change to a narrower code may have removed positions.
+    missed_by &= PositionSet.first(holdings.count_positions(row) or 0)
+    return not missed_by or position in missed_by

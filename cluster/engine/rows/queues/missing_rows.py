@@ -27,13 +27,14 @@ class KnownMissingRows:
         """Records that the drive lacks the state chosen at `ballot`, or that the row is corrupt if `ballot` is None."""
         if row in self._rows:
             known = self._rows[row]
+            # A newer ballot replaces an older one, and corruption takes precedence over any ballot.
             if known is not None and (ballot is None or ballot > known):
                 self._rows[row] = ballot
         elif len(self._rows) < MISSING_ROWS_KEPT:
             self._rows[row] = ballot
 
     def drop_up_to(self, row: RowKey, ballot: Ballot) -> None:
-        """Removes the entry if an intact state at `ballot` satisfies it."""
+        """Removes a row for which the drive now has an intact state at `ballot`, unless it misses a newer one."""
         if row in self._rows:
             missing = self._rows[row]
             if missing is None or missing <= ballot:
@@ -50,9 +51,9 @@ class KnownMissingRows:
         """
         asked = ((row, ballot) for row, ballot in self._rows.items() if request.covers(row))
         if request.only_corrupt:
-            return list(
-                islice((MissingRow(row, None) for row, ballot in asked if ballot is None), limit)
-            )
+            # This request is only for display, so it leaves the order of the queue alone.
+            corrupt = (MissingRow(row, None) for row, ballot in asked if ballot is None)
+            return list(islice(corrupt, limit))
         oldest = list(islice(asked, limit))
         for row, ballot in oldest:
             del self._rows[row]

@@ -25,7 +25,9 @@ class Outbox:
         self._acceptor = acceptor
         self._commits = commits
         self._reads = reads
-        self._last_write: int | None = None if is_empty else 0  # the last batch with changes
+        # The last batch that had a row with changes. It is 0 if that was before the drive was opened, and None while
+        # the outbox is known to be empty.
+        self._last_write: int | None = None if is_empty else 0
         self.on_chosen: Callable[[PartitionId, RowKey, Register], None] | None = None
 
     @property
@@ -52,6 +54,8 @@ class Outbox:
         page = await self._reads.run_scan(
             lambda index: index.scan_past(start, None, limit, Skip.NO_CHANGES)
         )
-        if start <= AFTER_SYSTEM and page == ([], None) and (self._last_write or 0) <= durable:
+        found_none_at_all = start <= AFTER_SYSTEM and page == ([], None)
+        saw_all_writes = (self._last_write or 0) <= durable
+        if found_none_at_all and saw_all_writes:
             self._last_write = None
         return page

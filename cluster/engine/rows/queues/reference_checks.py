@@ -21,6 +21,7 @@ from cluster.engine.index.group_commit import GroupCommit, KnownEmpty
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import CheckKind, CheckRow
 from cluster.engine.rows.drive_clock import DriveClock
+from cluster.layout.position_set import PositionSet
 from cluster.register.acceptor import Acceptor, WriteRow
 from cluster.register.age_rule import MAX_PUT_MS
 from cluster.register.holdings import DriveRole
@@ -78,7 +79,7 @@ class ReferenceChecks:
     # -- shared checks: written with the registers' changes
 
     def on_write(self, row: RowKey, held: Register | None, write: WriteRow) -> None:
-        """Adds the checks of references that are needed when a new state replaces `held`."""
+        """Adds a check for each reference to a shared body that may have ended, when a new state replaces `held`."""
         new = write.register
         for check in checks_on_change(row, held or BOTTOM, new.state, new.ballot):
             self._put(CheckKind.SHARED, check, _CHOICE_MS)
@@ -91,7 +92,10 @@ class ReferenceChecks:
         upload: UploadId | None,
         chosen: Ballot,
     ) -> None:
-        """Adds checks for the shared parts of a closed upload that the state chosen at `chosen` does not reference."""
+        """Adds checks for those `parts` of a closed upload that refer to shared bodies, and are not in `referred`.
+
+        `referred` is the data that the state chosen at the ballot `chosen` still uses.
+        """
         for part in unreferenced_remote_parts(parts, referred):
             # This ballot outranks the checks of earlier states.
             self._put(CheckKind.SHARED, make_check(row, part, chosen, upload), 0)
@@ -103,18 +107,26 @@ class ReferenceChecks:
             self._put(CheckKind.SHARED, check, 0)
 
     def on_shared_write(self, row: RowKey, held: KeyState, state: KeyState) -> None:
-        """Adds the first check of a new referrer or shared body, due once the age rule has decided about it."""
+        """Adds the first check for the register of a shared body, or of a reference to one, when it is created.
+
+        `held` is the state that `state` replaces. The check is due once the body is too old for any record to refer to
+        it for the first time.
+        """
         with suppress(msgspec.DecodeError):  # such a referrer keeps its body for ever
             check = None if held.versions else first_shared_check(row, state)
             if check is not None:
-                self._put(CheckKind.SHARED, check, self._until_first_check(DataId(check.data_id)))
+                self._put(
+                    CheckKind.SHARED, check, self._ms_until_first_check(DataId(check.data_id))
+                )
 
     def _put(self, kind: CheckKind, check: ReferenceCheck, delay_ms: int) -> None:
+        """Adds a check to the open batch, due after `delay_ms`, unless that has one of higher rank for the body."""
         kind = CheckKind.SHARED if check.shared else kind
         batch = self._commits.batch
-        key = (int(kind), DataId(check.data_id))
+        data_id = DataId(check.data_id)
+        key = (int(kind), data_id)
         known = batch.checks.get(key)
-        self._unnamed.discard(key[1])
+        self._unnamed.discard(data_id)
         if known is None or check.rank >= known.rank:
             row = CheckRow(self._clock.due_in(delay_ms), check.rank, _encoder.encode(check))
             batch.checks[key] = row
@@ -122,8 +134,10 @@ class ReferenceChecks:
 
     # -- own checks
 
-    def _until_first_check(self, data_id: DataId) -> int:
-        return self._first_check_ms - max(0, self._clock.hybrid_ms() - data_id_hlc(data_id))
+    def _ms_until_first_check(self, data_id: DataId) -> int:
+        """Returns the time until a body is too old to get its first reference, which is negative if it is already."""
+        age_ms = max(0, self._clock.hybrid_ms() - data_id_hlc(data_id))
+        return self._first_check_ms - age_ms
 
     @property
     def _first_check_ms(self) -> int:
@@ -140,9 +154,9 @@ class ReferenceChecks:
 
         It adds none for a partition in which it does not vote, because it may not have all of its records.
         """
-        place = self._acceptor.holdings.find(owner)
-        if place is not None and place.role is DriveRole.VOTER:
-            check = unreferenced_check(data_id, owner, place.position, upload)
+        holding = self._acceptor.holdings.find(owner)
+        if holding is not None and holding.role is DriveRole.VOTER:
+            check = unreferenced_check(data_id, owner, holding.position, upload)
             self._put(CheckKind.OWN, check, 0)
 
     async def count_unreferenced_bytes(self) -> int:
@@ -161,8 +175,8 @@ class ReferenceChecks:
         if commits.failed:
             raise DriveError(commits.failed)
         for check in checks:
-            place = holdings.roles.get(holdings.locate(RowKey(check.owner)))
-            is_mine = place is not None and check.positions >> place.position & 1
+            holding = holdings.roles.get(holdings.locate(RowKey(check.owner)))
+            is_mine = holding is not None and holding.position in PositionSet(check.positions)
             if is_mine and is_object(RowKey(check.owner)):
                 self._put(CheckKind.OWN, check, 0)
         if not await commits.committed(commits.newest):
@@ -176,23 +190,29 @@ class ReferenceChecks:
             return []
         now = self._clock.now_ms()
         end_read = self._no_checks[kind].begin_read()
-        rows, first = await self._reads.run_scan(
+        rows, any_check = await self._reads.run_scan(
             lambda index: (
                 index.due_checks(int(kind), now, CHECKS_AT_A_TIME),
                 index.due_checks(int(kind), _NEVER_MS, 1),
             )
         )
-        end_read(not first)
-        return [DueCheck(self._read(row), row) for row in rows]
+        end_read(not any_check)
+        return [DueCheck(self._decode_check(row), row) for row in rows]
 
     async def has_undecided(self) -> bool:
-        """Returns whether a pending check may still reveal that a referenced shard is missing. Raises DriveError."""
+        """Returns whether a pending check may still reveal that a referenced shard is missing. Raises DriveError.
+
+        Such a check is due soon, and is for a body without a shard on this drive. It does not count if no record
+        referred to its body the last time.
+        """
+        # A full page of this size has at least one body that is not among the unnamed ones.
         limit = len(self._unnamed) + 1
         until_ms = self._clock.now_ms() + _UNDECIDED_MS
         pending = await self._reads.run_scan(lambda index: index.due_without_shard(until_ms, limit))
         return len(pending) == limit or not self._unnamed.issuperset(pending)
 
-    def _read(self, row: bytes) -> ReferenceCheck:
+    def _decode_check(self, row: bytes) -> ReferenceCheck:
+        """Decodes a stored check, and marks it as dead if the bucket of its owner has been deleted."""
         check = _decoder.decode(row)
         is_dead = bucket_of(RowKey(check.owner)) in self._acceptor.control.dead
         return msgspec.structs.replace(check, dead=True) if is_dead else check
@@ -209,8 +229,9 @@ class ReferenceChecks:
         self._unnamed.discard(data_id)
         holdings = self._acceptor.holdings
         partition = holdings.locate(RowKey(check.owner))
-        place = holdings.roles.get(partition)
-        if place is None and holdings.has_given_up(partition):
+        holding = holdings.roles.get(partition)
+        if holding is None and holdings.has_given_up(partition):
+            # The partition has left the drive, and its shards are deleted in any case.
             self._replace(CheckKind.OWN, due, None, 0)
             return
         if verdict is BodyVerdict.OPEN:
@@ -220,8 +241,8 @@ class ReferenceChecks:
             self._unnamed.add(data_id)
         elif verdict is BodyVerdict.COLLECT:
             batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
-        elif verdict in {BodyVerdict.KEEP, BodyVerdict.OPEN} and place is not None:
-            batch.repair[data_id, place.position] = RowKey(check.owner)
+        elif verdict is BodyVerdict.KEEP and holding is not None:
+            batch.repair[data_id, holding.position] = RowKey(check.owner)
         if verdict is BodyVerdict.KEEP and check.is_from_search:
             self._replace(CheckKind.OWN, due, None, 0)
         else:
@@ -237,21 +258,29 @@ class ReferenceChecks:
     def _postpone(
         self, kind: CheckKind, due: DueCheck, verdict: BodyVerdict, again_ms: int
     ) -> None:
-        rest = _decoder.decode(due.row)
-        if verdict is BodyVerdict.KEEP:  # any later check outranks it
-            zero = BALLOT_ZERO.pack()
-            rest = msgspec.structs.replace(rest, seen=False, dead=False, ballot=zero)
-        later_ms = {BodyVerdict.COLLECT: _NEVER_MS, BodyVerdict.KEEP: RECHECK_MS}.get(
-            verdict, again_ms
-        )
-        self._replace(kind, due, rest, later_ms)
+        """Keeps a check, and sets when it is due again. `again_ms` applies if the verdict has decided nothing."""
+        check = _decoder.decode(due.row)
+        delay_ms = again_ms
+        if verdict is BodyVerdict.COLLECT:
+            delay_ms = _NEVER_MS  # the check is deleted together with the garbage
+        elif verdict is BodyVerdict.KEEP:
+            delay_ms = RECHECK_MS
+            # This gives it the lowest rank, so that any later check replaces it.
+            check = msgspec.structs.replace(
+                check, seen=False, dead=False, ballot=BALLOT_ZERO.pack()
+            )
+        self._replace(kind, due, check, delay_ms)
 
     def _replace(
-        self, kind: CheckKind, due: DueCheck, rest: ReferenceCheck | None, again_ms: int
+        self, kind: CheckKind, due: DueCheck, replacement: ReferenceCheck | None, delay_ms: int
     ) -> None:
+        """Replaces a check by one that is due after `delay_ms`, or deletes it if `replacement` is None.
+
+        The commit does neither if another check has taken its place since it was read.
+        """
         row = None
-        if rest is not None:
-            due_ms = min(self._clock.due_in(again_ms), _NEVER_MS)
-            row = CheckRow(due_ms, rest.rank, _encoder.encode(rest))
+        if replacement is not None:
+            due_ms = min(self._clock.due_in(delay_ms), _NEVER_MS)
+            row = CheckRow(due_ms, replacement.rank, _encoder.encode(replacement))
         self._commits.batch.replaced_checks[int(kind), DataId(due.check.data_id)] = due.row, row
         self._commits.schedule()

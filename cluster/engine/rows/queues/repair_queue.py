@@ -57,7 +57,7 @@ class RepairQueue:
         self._nothing_missing = KnownEmpty(commits)
 
     def handle(self, request: RepairRequest, reply: ReplyTo) -> None:
-        """Handles one request."""
+        """Replies to one request, or refuses it if its epoch is not the drive's."""
         refusal = self._acceptor.check_epoch(request.epoch)
         if refusal is not None:
             reply(refusal)
@@ -71,53 +71,55 @@ class RepairQueue:
             self._commits.schedule()
             self._reply_when_durable(self._commits.newest, reply, Done())
         else:
-            self._reads.submit(
-                partial(_find_lacking, request), lambda found, error: reply(found or Failed(error))
-            )
+            self._reads.submit(partial(_find_lacking, request), partial(_reply_with, reply))
 
     def _list(self, request: ListMissingShards, reply: ReplyTo) -> None:
-        """Replies with the entries. Those of positions that have left the drive are dropped on the way."""
+        """Replies with a page of the repair queue, and drops its entries for positions that have left the drive."""
         holdings = self._acceptor.holdings
-        is_first = not any(request.after)
+        is_first_page = not any(request.after)
         if self._nothing_missing.is_known:
             reply(MissingShardPage([], None))
             return
         end_read = self._nothing_missing.begin_read()
 
-        def on_read(found: QueuePage | None, error: str) -> None:
-            end_read(is_first and found is not None and not (found.wanted or found.unwanted))
-            if found is None:
+        def on_read(page: QueuePage | None, error: str) -> None:
+            is_page_empty = page is not None and not (page.wanted or page.unwanted)
+            end_read(is_first_page and is_page_empty)
+            if page is None:
                 reply(Failed(error))
                 return
-            if holdings is self._acceptor.holdings:
-                self.drop(found.unwanted)
-            reply(MissingShardPage(found.wanted, found.next))
+            if holdings is self._acceptor.holdings:  # a newer layout may want the shards
+                self.drop(page.unwanted)
+            reply(MissingShardPage(page.wanted, page.next))
 
         self._reads.submit_scan(
             partial(read_queue_page, holdings, request.after, request.limit), on_read
         )
 
     def _list_stored(self, request: ListShards, reply: ReplyTo) -> None:
-        """Replies once the index shows all shards that were reported as durable."""
+        """Replies with a page of the stored shards, once the index shows all that were reported as durable."""
         work = partial(_read_stored, self._acceptor.holdings, request)
 
         def read(is_durable: bool) -> None:
             if is_durable:
-                self._reads.submit_scan(work, lambda found, error: reply(found or Failed(error)))
+                self._reads.submit_scan(work, partial(_reply_with, reply))
             else:
                 reply(Failed(self._commits.failed))
 
         self._commits.when_durable(self._commits.newest, read)
 
     def drop(self, shards: Sequence[tuple[DataId, int]]) -> None:
-        """Removes entries in the open batch."""
+        """Removes these shards, each given by data id and position, from the queue in the open batch."""
         for shard in shards:
             self._commits.batch.heal[shard] = None
             self._commits.schedule()
 
 
 def read_queue_page(holdings: Holdings, after: DataId, limit: int, index: IndexReads) -> QueuePage:
-    """Reads a page of the repair queue. Blocking."""
+    """Reads up to `limit` entries of the repair queue, divided by whether the layout wants their shards here.
+
+    A drive that has never stored a layout wants all of them. The call blocks.
+    """
     entries = index.missing_shards_after(after, limit)
     page = QueuePage([], [], entries[-1][0] if len(entries) == limit else None)
     for data_id, position, owner in entries:
@@ -130,7 +132,10 @@ def read_queue_page(holdings: Holdings, after: DataId, limit: int, index: IndexR
 
 
 def _read_stored(holdings: Holdings, request: ListShards, index: IndexReads) -> MissingShardPage:
-    """Reads a page of the shards of some partitions."""
+    """Reads a page of the shards that the drive stores for the requested partitions.
+
+    The page may be short or empty although more follow, because it passes over only so many shards of other partitions.
+    """
     wanted = set(request.partitions)
     listed = list[MissingShard]()
     after = request.after
@@ -148,11 +153,19 @@ def _read_stored(holdings: Holdings, request: ListShards, index: IndexReads) -> 
 
 
 def measure_backlog(index: IndexReads, holdings: Holdings, without: Collection[DataId]) -> Backlog:
-    """Returns IndexReads.backlog with the drives that are behind."""
+    """Returns the age of the hints and the number of moves, and which other drives have missed writes. Blocking.
+
+    The bodies in `without` are not counted.
+    """
     backlog = index.backlog(without)
     if not backlog.hints:
         return backlog
     return replace(backlog, behind=find_hinted_drives(index, holdings))
+
+
+def _reply_with(reply: ReplyTo, result: Reply | None, error: str) -> None:
+    """Sends the result of a read of the index, or its error if it has failed."""
+    reply(result or Failed(error))
 
 
 def _find_lacking(request: FindLacking, index: IndexReads) -> Reply:

@@ -42,15 +42,15 @@ class UndecidedRows:
 
     def due(self, request: ListMissing, limit: int, now: float) -> list[MissingRow]:
         """Returns rows that have waited for UNDECIDED_SECONDS, and requeues them to wait that long again."""
-        found: list[tuple[RowKey, Ballot]] = []
+        overdue: list[tuple[RowKey, Ballot]] = []
         for row, (since, ballot) in self._rows.items():
-            if len(found) == limit or now < since + UNDECIDED_SECONDS:
+            if len(overdue) == limit or now < since + UNDECIDED_SECONDS:
                 break
             if request.covers(row):
-                found.append((row, ballot))
-        for row, ballot in found:
+                overdue.append((row, ballot))
+        for row, ballot in overdue:
             self.add(row, ballot, now)
-        return [MissingRow(row, ballot, chosen=False) for row, ballot in found]
+        return [MissingRow(row, ballot, chosen=False) for row, ballot in overdue]
 
     def keep_only(self, is_needed: Callable[[RowKey], bool]) -> None:
         """Removes the entries for whose row `is_needed` returns False."""
