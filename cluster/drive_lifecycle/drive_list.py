@@ -161,6 +161,7 @@ def drop_from_list(
 
 
 def _require_stored(plan: Plan, others: Sequence[DriveLocation], files: FileOps) -> None:
+    """Writes the new drive list to the `others`. Raises ConfigError if there are some, and none has stored it."""
     if others and not store_list(plan, others, files):
         raise ConfigError(
             "none of the node's drives could store the new list of drives: `cluster status` shows their state"
@@ -177,6 +178,7 @@ def store_list(plan: Plan, roots: Iterable[DriveLocation], files: FileOps) -> bo
             if form is None:
                 return False
             if form.revision < plan.revision:
+                # This drive may be the only one that has recorded a fault, which must not get lost.
                 faults = {member.drive: member.faulty for member in form.members}
                 listed = tuple(
                     replace(member, faulty=member.faulty or faults.get(drive, ""))

@@ -168,6 +168,7 @@ class FaultMarks:
             await self._store(content, emit)
 
     async def _store(self, content: _MarksFile, emit: Emit) -> None:
+        """Makes `content` the current marks, and writes them in a thread. A failure is emitted unless it repeats."""
         self._stored = content
         problem = "its disk does not answer"
         with trio.move_on_after(_WRITE_SECONDS) as scope:

@@ -37,7 +37,11 @@ def recover_and_move(
     files: FileOps,
     on_progress: Callable[[], None] = lambda: None,
 ) -> None:
-    """Checkpoints a closed drive's index, and moves it to `target`. It blocks, and raises as DriveDirectory does."""
+    """Moves the index of the closed drive at `root` to the directory `target`.
+
+    The drive is opened and closed first, which recovers and checkpoints its log. If it lacks the commit `acknowledged`,
+    this raises DriveError. It blocks, and otherwise raises as DriveDirectory does.
+    """
     opened = DriveDirectory(
         root,
         drive,

@@ -157,8 +157,8 @@ class SlotKeeper:
         self._hold_seconds = 0.0  # for how long flap damping keeps the drive out of service
         self._opening_seconds = 0.0  # how long the last failed opening took
         self._retry_seconds = 0.0  # the delay that follows from it
-        self._requested = trio.Event()
-        self._attempted = trio.Event()
+        self._attempt_requested = trio.Event()
+        self._attempt_ended = trio.Event()
         self._thread = trio.CapacityLimiter(1)  # a hung disk must not use up shared threads
         self._is_serving = False
         self._rebuilt_at = -math.inf
@@ -202,7 +202,7 @@ class SlotKeeper:
         """Supervises the drive until cancelled. It can raise ConfigError, but only before `known` is set."""
         try:
             while True:
-                if self._slot.state is DriveState.ACTIVE:
+                if self._slot.state is DriveState.ACTIVE:  # its directory is present
                     await self._attempt()
                 if self._move is not None:
                     await self._move_index(*self._move)
@@ -211,7 +211,7 @@ class SlotKeeper:
                 if self.fault is FaultKind.ROLLBACK:
                     await self._wait_until_taken_back()
                 else:
-                    self._stay_out()
+                    self._announce_not_opened()
                     await self._wait_for_next_attempt()
         finally:
             self.injector.set(0.0)
@@ -221,8 +221,8 @@ class SlotKeeper:
         self._damping.reset()
         self._hold_seconds = 0.0
         if not self._is_serving and self.fault is not FaultKind.ROLLBACK:
-            self._requested.set()
-            await self._attempted.wait()
+            self._attempt_requested.set()
+            await self._attempt_ended.wait()
 
     def move_index(self, drive: LocalDrive, directory: Path | None) -> None:
         """Begins to move the index of this drive, which must be in service, into a directory or back to the drive."""
@@ -233,6 +233,7 @@ class SlotKeeper:
         drive.health.leave_for_move()
 
     async def _move_index(self, root: Path, target: Path) -> None:
+        """Moves the index of the closed drive at `root` to `target`, and looks for the drive so that it reopens."""
         self._move = None
         progress = threading.Event()
         async with trio.open_nursery() as nursery:
@@ -257,6 +258,7 @@ class SlotKeeper:
                     self._emit(DriveTakenOut(self.drive_id, str(slot.path), slot.state, reason))
 
     async def _copy_index(self, root: Path, target: Path, on_progress: Callable[[], None]) -> None:
+        """Runs the move in a thread, and emits its outcome. A drive that has failed while closing is not moved."""
         owner = self._owner
         try:
             if self.mark is not None:
@@ -280,8 +282,8 @@ class SlotKeeper:
             self.errors.index_history = ErrorHistory()
             self._emit(IndexMoved(str(root), str(target)))
 
-    def _stay_out(self) -> None:
-        """Notifies the waiting tasks that the drive was not opened."""
+    def _announce_not_opened(self) -> None:
+        """Wakes the tasks that wait for the drive to open, and reports the failure if the node is starting."""
         if not self.known.is_set():
             self._report_not_opened()
             self.known.set()
@@ -290,9 +292,9 @@ class SlotKeeper:
     def _end_attempt(self) -> None:
         """Wakes the callers of `readmit`, unless one of them has asked for an attempt that is still to come."""
         may_open = not self._is_serving and self.fault is not FaultKind.ROLLBACK
-        if not (may_open and self._requested.is_set()):
-            attempted = self._attempted
-            self._attempted = trio.Event()
+        if not (may_open and self._attempt_requested.is_set()):
+            attempted = self._attempt_ended
+            self._attempt_ended = trio.Event()
             attempted.set()
 
     # -- reporting
@@ -328,8 +330,11 @@ class SlotKeeper:
     # -- in service
 
     async def _attempt(self) -> None:
-        """Opens the drive, and runs it until it has left service and is closed."""
-        self._requested = trio.Event()
+        """Opens the drive, and runs it until it has left service and is closed.
+
+        An unexpected error propagates while the node is starting. Later it only keeps this drive out of service.
+        """
+        self._attempt_requested = trio.Event()
         try:
             await self._serve()
         except Exception as error:
@@ -358,7 +363,7 @@ class SlotKeeper:
                 await drive.health.out_of_service.wait()
                 await self._leave_service(drive)
         except OPENING_ERRORS as error:
-            if self._slot.state is DriveState.ACTIVE:
+            if self._slot.state is DriveState.ACTIVE:  # otherwise it is from closing a failed drive
                 self._opening_seconds = trio.current_time() - begun
                 self._retry_seconds = min(4 * self._opening_seconds, _LONGEST_RETRY_SECONDS)
                 await self._note_opening_error(error)
@@ -368,6 +373,7 @@ class SlotKeeper:
             # No write from this open may reach the disk after one from the next. Waiting also bounds the number of
             # threads.
             await drive.wait_closed()
+            # A write that was still running when the drive left service may have failed since.
             was_writing = self.fault is FaultKind.HANG or drive.state is DriveState.MOVING
             if was_writing and drive.write_error:
                 drive.health.report_error(DiskErrorKind.WRITE, "", drive.write_error)
@@ -376,6 +382,10 @@ class SlotKeeper:
     def _open(
         self, slot: Slot, *, quarantine: bool = False
     ) -> AbstractAsyncContextManager[IndexedDrive]:
+        """Returns the context in which the drive is open, whichever kind it is.
+
+        With `quarantine`, it is opened although it was rolled back, and its index is not verified.
+        """
         owner = self._owner
         member = slot.member
         acknowledged = 0 if quarantine else self._acknowledged
@@ -411,6 +421,7 @@ class SlotKeeper:
         )
 
     async def _enter_service(self, drive: IndexedDrive) -> None:
+        """Routes requests to a drive that has opened, clears its fault mark, and wakes the tasks that wait for it."""
         self._is_serving = True
         self._hold_seconds = 0.0
         self.mark = None
@@ -425,9 +436,14 @@ class SlotKeeper:
         await self._owner.marks.put(self.drive_id, None, self._emit)
 
     async def _leave_service(self, drive: IndexedDrive) -> None:
+        """Replaces a drive that has left service by a placeholder, and records its fault, if it has one.
+
+        A hang or an I/O error adds to the flap penalty. A corrupt index is rebuilt at once if the drive has a current
+        journal.
+        """
         self._is_serving = False
         self._acknowledged = drive.watermark.durable
-        self._requested = trio.Event()
+        self._attempt_requested = trio.Event()
         self._slot = replace(self._slot, state=drive.state, reason=drive.reason)
         if drive.storage.rollback:
             await self._set_mark(FaultKind.ROLLBACK, drive.storage.rollback)
@@ -446,10 +462,15 @@ class SlotKeeper:
         """Has the drive opened again at once, which rebuilds its index, unless that has just been done."""
         if trio.current_time() > self._rebuilt_at + self._owner.search_seconds:
             self._rebuilt_at = trio.current_time()
-            self._requested.set()
+            self._attempt_requested.set()
 
     async def _note_opening_error(self, error: Exception) -> None:
-        self._slot = slot = explain_opening_error(self._slot, error)
+        """Updates the slot after a failed opening. A new kind of fault is counted, marked and reported.
+
+        An I/O error that persists in the index, on a disk that otherwise works, is treated as corruption.
+        """
+        slot = explain_opening_error(self._slot, error)
+        self._slot = slot
         if not isinstance(error, IndexUnavailableError):
             self.index_away_since = None
         elif self.index_away_since is None:
@@ -461,7 +482,8 @@ class SlotKeeper:
                 reason = (
                     f"{INDEX_DAMAGED}: the disk keeps failing there, and works elsewhere ({error})"
                 )
-                self._slot = slot = replace(slot, reason=reason)
+                slot = replace(slot, reason=reason)
+                self._slot = slot
         kind = classify_failure(slot.reason)
         if slot.state is DriveState.FAULTY and kind is not self.fault:
             attempted = DiskErrorKind.WRITE if is_write_error(error) else DiskErrorKind.READ
@@ -490,9 +512,11 @@ class SlotKeeper:
         return False
 
     async def _set_mark(self, kind: FaultKind, reason: str) -> None:
+        """Records the drive's fault, publishes it, and stores it in the state directory."""
         self.mark = FaultMark(kind, reason, self._acknowledged)
         self._slot = replace(self._slot, reason=reason)
         self.show()
+        # A rollback is recorded on the drives instead. See `_store_rollback`.
         stored = None if kind is FaultKind.ROLLBACK else self.mark
         await self._owner.marks.put(self.drive_id, stored, self._emit)
 
@@ -509,7 +533,7 @@ class SlotKeeper:
                 if slot.state is DriveState.ACTIVE and await self._quarantine(slot):
                     break
             self.show()
-            self._stay_out()
+            self._announce_not_opened()
             await trio.sleep(owner.search_seconds)
         self._slot = slot
         self.mark = None
@@ -520,7 +544,7 @@ class SlotKeeper:
         owner = self._owner
         async with self._open(slot, quarantine=True) as drive:
             owner.publish(QuarantinedDrive(drive, await self.describe().status(), self.shards))
-            self._stay_out()
+            self._announce_not_opened()
             while drive.state in ANSWERING and not drive.is_readmitted:
                 await trio.sleep(owner.search_seconds)
                 await drive.check_location()
@@ -551,13 +575,14 @@ class SlotKeeper:
         """Waits until the drive may be reopened and its directory is present."""
         owner = self._owner
         if self.fault is FaultKind.CORRUPTION and self._found_at is not None:
+            # Verifying an index is expensive, and corruption rarely passes.
             with trio.move_on_after(max(_RECHECK_SECONDS, _RECHECK_FACTOR * self._opening_seconds)):
-                await self._requested.wait()
+                await self._attempt_requested.wait()
         await self._hold_out()
         while self._slot.state is not DriveState.ACTIVE:
             with trio.move_on_after(max(owner.search_seconds, self._retry_seconds)):
-                await self._requested.wait()
-            self._requested = trio.Event()
+                await self._attempt_requested.wait()
+            self._attempt_requested = trio.Event()
             self._retry_seconds = 0.0
             self._slot = await self._find(self._slot)
             if self._slot.state is not DriveState.ACTIVE:
@@ -565,6 +590,7 @@ class SlotKeeper:
                 self._end_attempt()
 
     async def _find(self, slot: Slot) -> Slot:
+        """Searches the node's directories for the drive, and returns its slot, which is ACTIVE if it was found."""
         updated = await self._offload(partial(find_drive, slot, self._owner.plan))
         before = self._found_at
         self._found_at = updated.path if updated.state is DriveState.ACTIVE else None
@@ -578,9 +604,9 @@ class SlotKeeper:
             return
         self._emit(DriveHeldOut(self.drive_id, str(self._slot.path), math.ceil(self._hold_seconds)))
         with trio.move_on_after(self._hold_seconds):
-            while not self._requested.is_set() and not self._owner.is_needed(self.drive_id):
+            while not self._attempt_requested.is_set() and not self._owner.is_needed(self.drive_id):
                 with trio.move_on_after(self._owner.search_seconds):
-                    await self._requested.wait()
+                    await self._attempt_requested.wait()
         self._hold_seconds = 0.0
         self.show()
 

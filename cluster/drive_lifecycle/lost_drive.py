@@ -36,6 +36,7 @@ class LostDrive(AbsentDrive):
         return await self._require_faulty().read_digests(header, stripes)
 
     def _require_faulty(self) -> Drive:
+        """Returns the real drive if it is FAULTY, in which state it serves only its files. Else raises DriveError."""
         if self._drive.state is not DriveState.FAULTY:
             raise DriveError(_REASON)
         return self._drive

@@ -29,7 +29,10 @@ def measure_depths(paths: Iterable[Path]) -> dict[str, MountDepth]:
 
 
 def find_depth(mounts: Sequence[Mount], resolved: PurePath) -> MountDepth | None:
-    """Returns the depth of a path without symbolic links, or None if the table does not cover it. Pure."""
+    """Returns how many directories a path lies below its mount point, and below the top of its file system.
+
+    The path must be free of symbolic links. The result is None if no mount covers it. Pure.
+    """
     mount = find_mount(mounts, resolved)
     if mount is None:
         return None
@@ -57,4 +60,5 @@ def describe_unmounted(paths: Iterable[Path], before: MountDepths, now: MountDep
 
 
 def _name(location: DriveLocation) -> str:
+    """Returns the key of a location in MountDepths."""
     return os.fsencode(str(location)).decode(errors="backslashreplace")  # MessagePack needs UTF-8

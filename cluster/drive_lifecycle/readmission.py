@@ -154,7 +154,10 @@ def _probe(root: Path) -> None:
 def _verify(
     slot: Slot, mark: FaultMark | None, acknowledged: int, *, is_alone: bool
 ) -> tuple[FaultMark | None, str]:
-    """Opens a drive with a full index check and closes it. Returns its new mark and the problem found, or ""."""
+    """Opens a drive with a full index check and closes it. Returns its new mark and the problem found, or "".
+
+    The old `mark` stays if the failure says nothing about the disk. See DriveDirectory for the other arguments.
+    """
     assert isinstance(slot.path, Path)
     try:
         directory = DriveDirectory(

@@ -53,19 +53,22 @@ def is_beside_original(
     """
     if _names_recorded_path(record, named):
         return False
+    # The state directory is evidence if it is still at its recorded path, or if the node's files are.
     if record.directory is not None:
         former = os.path.realpath(record.directory.path)
         if former == state.locate().path:
             return False
         if may_hold_node(StateDirectory(Path(former)), record):
             return True
-    if named and not _find_drives(named):  # they may be copies that are not mounted
+    if named and not _find_drives(named):
+        # They may be copies that are not mounted. There is an original if its drives are at their recorded paths.
         usual = [path for path in record.drives.values() if path not in record.added]
         return not record.drives.keys().isdisjoint(_find_drives(usual))
     return bool(_find_originals(record, named))
 
 
 def _names_recorded_path(record: NodeRecord, named: Sequence[DriveLocation]) -> bool:
+    """Returns whether one of the `named` locations is where the record has a drive."""
     return not set(named).isdisjoint(record.drives.values())
 
 
@@ -81,7 +84,10 @@ def _find_originals(record: NodeRecord, named: Sequence[DriveLocation]) -> list[
 
 
 def _is_same_directory(first: DriveLocation, second: DriveLocation) -> bool:
-    """Sees through symbolic links and bind mounts. A snapshot differs from its original by its device number."""
+    """Returns whether two locations are one directory, also through symbolic links and bind mounts.
+
+    A snapshot differs from its original by its device number.
+    """
     try:
         return isinstance(first, Path) and isinstance(second, Path) and first.samefile(second)
     except OSError:
@@ -98,6 +104,7 @@ def may_hold_node(state: StateDirectory, record: NodeRecord) -> bool:
 
 
 def _find_drives(paths: Sequence[DriveLocation]) -> dict[DriveId, DriveLocation]:
+    """Returns the drives that these locations hold, each with its location."""
     return {
         directory.format.drive: directory.path
         for directory in inspect_directories(paths)

@@ -68,14 +68,14 @@ class DriveSlots:
         self.files = files
         self.marks = marks
         self.search_seconds = search_seconds
-        # Whether the drive's set cannot do without it, which overrides flap damping.
+        # Whether a partition of the drive cannot do without it, which overrides flap damping.
         self.is_needed: Callable[[DriveId], bool] = lambda _: False
         self.is_given_up: Callable[[DriveId], bool] = lambda _: False  # by a forced recovery
         self.by_id: Mapping[DriveId, IndexedDrive | AbsentDrive] = {}
         self.keepers: dict[DriveId, SlotKeeper] = {}
         self._running: dict[DriveId, _RunningSlot] = {}
         self._changed = trio.Event()
-        self._has_news = trio.Event()
+        self._has_new_errors = trio.Event()
         self._list_lock = trio.Lock()  # serializes changes to the drive list
 
     @property
@@ -84,12 +84,13 @@ class DriveSlots:
         return list(self.by_id.values())
 
     def publish(self, drive: IndexedDrive | AbsentDrive) -> None:
-        """See SlotOwner."""
+        """Routes all further requests for the drive to this object, which is the open drive or a placeholder."""
         if isinstance(drive, AbsentDrive):
             drive.errors = self.keepers[drive.drive_id].errors
-        self._use({**self.by_id, drive.drive_id: drive})
+        self._set_drives({**self.by_id, drive.drive_id: drive})
 
-    def _use(self, drives: Mapping[DriveId, IndexedDrive | AbsentDrive]) -> None:
+    def _set_drives(self, drives: Mapping[DriveId, IndexedDrive | AbsentDrive]) -> None:
+        """Replaces `by_id`, and wakes the callers of `wait_changed`."""
         self.by_id = drives  # copy on write; running requests keep the old mapping
         changed = self._changed
         self._changed = trio.Event()
@@ -110,8 +111,8 @@ class DriveSlots:
         await self.marks.put_counts(commits, errors, of_indexes, self.runtime.emit)
 
     def store_soon(self) -> None:
-        """See SlotOwner."""
-        self._has_news.set()
+        """Has the errors of the drives saved within about a second."""
+        self._has_new_errors.set()
 
     async def clear_errors(self, drive: DriveId) -> None:
         """Forgets the errors that were counted for a drive."""
@@ -124,8 +125,8 @@ class DriveSlots:
         while True:
             with trio.move_on_after(_WATERMARK_SECONDS):
                 await trio.sleep(_STORE_SECONDS)
-                await self._has_news.wait()
-            self._has_news = trio.Event()
+                await self._has_new_errors.wait()
+            self._has_new_errors = trio.Event()
             await self.store_watermarks()
 
     def find_open_roots(self, without: DriveId | None = None) -> list[DriveLocation]:
@@ -153,7 +154,7 @@ class DriveSlots:
         return len(only_directories({slot.path for slot in self.plan.slots}))
 
     def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
-        """See SlotOwner."""
+        """Returns the node's other open drives, on which a rollback of this drive can be recorded."""
         return [
             other
             for other in self.drives
@@ -161,7 +162,7 @@ class DriveSlots:
         ]
 
     async def forget_rollback(self, drive: DriveId) -> None:
-        """See SlotOwner."""
+        """Clears a drive's rollback mark from the drive lists on the open and quarantined drives, and in `plan`."""
         async with self._list_lock:  # concurrent readmissions rewrite the same files
             opened = {other.drive_id for other in self.drives if other.layout is not None}
             roots = [
@@ -219,7 +220,7 @@ class DriveSlots:
             roots = self.find_open_roots(without=replacing if faulty else None)
             if path in roots:
                 raise ConfigError(f"{path} is a drive that is open")
-            take_in = partial(
+            format_drive = partial(
                 format_added_drive, self.plan, path, drive_id, roots, self.files, faulty
             )
             with trio.CancelScope(shield=True):  # `plan` must match what the drives store
@@ -227,7 +228,7 @@ class DriveSlots:
                     await self._stop(former)  # it must not reopen while its index is deleted
                     self.keepers[former].show()
                 try:
-                    self.plan = await self._offload(take_in)
+                    self.plan = await self._offload(format_drive)
                 except ConfigError:
                     for former in faulty:
                         self._run(self.keepers[former])
@@ -255,7 +256,7 @@ class DriveSlots:
                 self.plan = await self._offload(drop)
                 await self._stop(drive_id)
             del self.keepers[drive_id]
-            self._use(
+            self._set_drives(
                 {other_id: drive for other_id, drive in self.by_id.items() if other_id != drive_id}
             )
             await self.marks.put(drive_id, None, self.runtime.emit)
@@ -277,6 +278,7 @@ class DriveSlots:
         self.runtime.emit(DriveNotOpened(str(slot.path), DriveState.MISSING, reason))
 
     def _run(self, keeper: SlotKeeper) -> None:
+        """Starts the task of a keeper, in such a way that `_stop` can end it."""
         running = self._running[keeper.drive_id] = _RunningSlot()
 
         async def run() -> None:
@@ -289,6 +291,7 @@ class DriveSlots:
         self._nursery.start_soon(run)
 
     async def _stop(self, drive: DriveId) -> None:
+        """Cancels the task of a drive's keeper, if it runs, and waits until it has closed the drive."""
         running = self._running.pop(drive, None)
         if running is not None:
             running.scope.cancel()

@@ -38,6 +38,7 @@ class SpareRecord(msgspec.Struct, frozen=True):
     ) -> "SpareRecord":
         """Chooses the directory by the XDG Base Directory Specification, and by the first named drive."""
         home = environment.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111 - never raises
+        # Without a home directory there is no place for a copy, and every access below /dev/null fails.
         base = home if home.startswith("/") else os.devnull
         name = hashlib.sha256(os.fsencode(str(named[0]))).hexdigest()[:16]
         return cls(Path(base, "storectl", name), named, peer_listen)
@@ -102,10 +103,13 @@ class SpareRecord(msgspec.Struct, frozen=True):
         former = Path(record.directory.path) if record.directory is not None else state
         is_former_readable = os.access(former / NODE_FILE, os.R_OK)
         is_elsewhere = is_former_readable and may_hold_node(StateDirectory(former), record)
-        if not is_elsewhere and owner in (named_owners or _find_owners(record.added)):
-            return record
+        if not is_elsewhere:
+            # If the named directories hold no drive, one that a command has added may be left.
+            owners = named_owners or _find_owners(record.added)
+            if owner in owners:
+                return record
         if named_owners or may_join:
-            return None
+            return None  # this start will not form a new store
         if is_elsewhere:
             remedy = f"Its state directory is {former}: start the node with --state {former}"
         else:
@@ -120,5 +124,6 @@ class SpareRecord(msgspec.Struct, frozen=True):
 
 
 def _find_owners(paths: Sequence[DriveLocation]) -> set[tuple[bytes, int]]:
+    """Returns the cluster and the node of each drive at these locations."""
     formats = (directory.format for directory in inspect_directories(paths))
     return {(form.cluster, form.node) for form in formats if form is not None}

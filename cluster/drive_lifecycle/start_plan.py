@@ -185,6 +185,7 @@ def plan_known_drives(
 
 
 def _generate_ids(code: str, drives: int, new_id: Callable[[], bytes]) -> AssignedNames:
+    """Returns random ids for a new store whose first node has this many `drives`."""
     return AssignedNames(
         code=code,
         drives=tuple(DriveId(new_id()) for _ in range(drives)),
@@ -277,6 +278,7 @@ def _find_copies(
 def _reject_copy(
     directory: FoundDirectory, copies: Mapping[DriveLocation, DriveId]
 ) -> FoundDirectory:
+    """Marks the directory as FOREIGN if `copies` lists it with the drive that it holds."""
     if directory.format is None or copies.get(directory.path) != directory.format.drive:
         return directory
     return FoundDirectory(
@@ -298,6 +300,7 @@ def _reject_former_drive(directory: FoundDirectory, members: Sequence[NodeDrive]
 
 
 def _explain_unused(directory: FoundDirectory) -> FoundDirectory:
+    """Adds advice for the operator to an empty directory that no drive of the node uses."""
     if directory.content is not DirectoryContent.EMPTY:
         return directory
     return replace(
@@ -336,6 +339,7 @@ def _assign_directories(
 
 
 def _describe_unnamed(path: DriveLocation) -> FoundDirectory:
+    """Returns the stand-in for the last known path of a drive, if the start command does not name that path."""
     return FoundDirectory(path=path, content=DirectoryContent.UNNAMED, detail=NOT_NAMED)
 
 
@@ -372,6 +376,7 @@ def refuse_used_directories(directories: Sequence[FoundDirectory]) -> None:
 
 
 def _plan_first_start(directories: Sequence[FoundDirectory], names: AssignedNames) -> Plan:
+    """Returns the plan that formats all directories, with these ids. Raises ConfigError if the numbers differ."""
     if len(directories) != len(names.drives):
         raise ConfigError(
             f"this node's first start began with {len(names.drives)} drives, and {len(directories)} are named now: "

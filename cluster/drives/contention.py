@@ -71,9 +71,11 @@ class ClientWaits:
             await trio.lowlevel.cancel_shielded_checkpoint()
             self._run_queue_seconds = min(trio.current_time() - now, _SAMPLE_SECONDS)
         self._update()
+        # A single wait of t seconds adds t / AVERAGE_SECONDS to an exponential average of the waiting requests.
         self._average += self._run_queue_seconds / AVERAGE_SECONDS
 
     def _update(self) -> None:
+        """Advances the moving average to now, over a time in which the number of waiting requests was constant."""
         now = trio.current_time()
         kept = math.exp((self._updated_at - now) / AVERAGE_SECONDS)
         self._average = kept * self._average + (1 - kept) * self._waiting

@@ -62,12 +62,17 @@ class ErrorHistory(msgspec.Struct, frozen=True, kw_only=True):
         return place in self.places and now_ms // _DAY_MS - self.places[place] < _PLACE_DAYS
 
     def add(self, kind: DiskErrorKind, place: str, message: str, now_ms: int) -> "ErrorHistory":
-        """Returns the history after an error, which counts unless its place is known. An empty place is never known."""
+        """Returns the history after an error.
+
+        `place` names what is damaged, such as a file or a page. An error counts only if its place is not known yet, and
+        otherwise just keeps the place known. An error with an empty place always counts.
+        """
         today = now_ms // _DAY_MS
         places = self.places
         if place:
             if places.get(place) == today:
                 return self
+            # The place moves to the end, and the least recently met ones are dropped.
             others = [(other, day) for other, day in places.items() if other != place]
             places = dict([*others, (place, today)][-_MAX_PLACES:])
         if self.knows(place, now_ms):
@@ -96,5 +101,6 @@ class ErrorHistory(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def _recent_days(self, now_ms: int) -> dict[int, int]:
+        """Returns the number of errors on each day within RECENT_DAYS of now."""
         today = now_ms // _DAY_MS  # days in the far future come from a clock that was wrong
         return {day: count for day, count in self.days.items() if abs(today - day) < RECENT_DAYS}

@@ -62,9 +62,10 @@ def prefer_data_shards(
     decoding a local parity shard, which is also less likely to be in the page cache.
     """
     farthest_cost = drives[nearest[len(data) - 1]].cost
-    if not farthest_cost:
+    if not farthest_cost:  # the k nearest are all local
         return nearest
     limit = 2 * farthest_cost + _DECODING_SECONDS
+    # False sorts first, and the sort is stable.
     return sorted(
         nearest, key=lambda position: position not in data or drives[position].cost > limit
     )
@@ -86,7 +87,12 @@ def predict_rate(drives: Sequence[Drive], k: int) -> float:
 def order_by_arrival(
     drives: Sequence[Drive], nearest: Sequence[int], size: int, now: float
 ) -> Sequence[int]:
-    """Sorts `nearest` by when a shard of `size` bytes would arrive over limited links, so local parity comes first."""
+    """Sorts the positions in `nearest` by when a shard of `size` bytes would arrive from each.
+
+    The estimate is the round-trip time plus the time on a link that limits the reads. A local parity shard thus comes
+    before a data shard behind a slow link. A link that has long been unused counts as fast, so that it is measured
+    again.
+    """
 
     def predict(position: int) -> float:
         cost = drives[position].cost

@@ -31,6 +31,7 @@ class ScrubWindow(msgspec.Struct, frozen=True, array_like=True):
 
     def __str__(self) -> str:
         days = ",".join(name for weekday, name in enumerate(_DAYS) if self._opens_on(weekday))
+        # An end at midnight is shown as 24:00.
         end = (self.start_minute + self.minutes - 1) % _DAY_MINUTES + 1
         hours = "-".join(
             f"{minute // 60:02}:{minute % 60:02}" for minute in (self.start_minute, end)
@@ -49,6 +50,7 @@ class ScrubWindow(msgspec.Struct, frozen=True, array_like=True):
 
     def end_ms(self, now_ms: int, work_ms: int) -> int:
         """Returns when work ends that begins now, and proceeds only while the window is open."""
+        # Whole weeks are skipped, so that the loop runs for at most one week.
         weeks = max(0, work_ms - 1) // self._weekly_ms
         work_ms -= weeks * self._weekly_ms
         spans = self._spans(now_ms)
@@ -66,6 +68,7 @@ class ScrubWindow(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def _weekly_ms(self) -> int:
+        """The time for which the window is open in one week."""
         return self.days.bit_count() * self.minutes * _MINUTE_MS
 
     def _spans(self, now_ms: int) -> Iterator[tuple[int, int]]:
@@ -92,7 +95,9 @@ def parse_scrub_window(text: str) -> ScrubWindow:
     for part in (parsed[1] or "Mon-Sun").split(","):
         first = _DAYS.index(part[:3])
         last = _DAYS.index(part[-3:])
-        for day in range(first, first + (last - first) % 7 + 1):
+        count = (last - first) % 7 + 1  # a range such as Sat-Mon wraps around the week
+        for day in range(first, first + count):
             days |= 1 << (day % 7)
     start, end = (int(time[:-3]) * 60 + int(time[-2:]) for time in parsed.group(2, 3))
-    return ScrubWindow(days, start, (end - start - 1) % _DAY_MINUTES + 1)
+    minutes = (end - start - 1) % _DAY_MINUTES + 1  # equal times mean a whole day
+    return ScrubWindow(days, start, minutes)

@@ -60,7 +60,10 @@ def _list_disks(status: DriveStatus) -> list[int]:
 
 
 def _join(needs: Mapping[DriveId, Sequence[int]]) -> dict[DriveId, int]:
-    """Returns one id for all disks that are connected through drives, each of which needs up to two."""
+    """Returns an id for each drive that needs a disk. Drives that are connected through disks get the same.
+
+    `needs` has up to two disks for each drive. This is a union-find over the disks, in which each drive unites its two.
+    """
     parents: dict[int, int] = {}
 
     def find(disk: int) -> int:

@@ -32,7 +32,10 @@ async def ask_statuses(drives: Sequence[Drive]) -> list[DriveStatus]:
 
 
 def _describe_late(drive: Drive) -> DriveStatus:
-    """A drive that is in service but busy has not failed. It is only unknown what it lacks."""
+    """Returns the status of a drive that has not answered in time.
+
+    If it is in service, it keeps its state, because it is only busy. What it holds is then unknown.
+    """
     status = DriveStatus.missing(drive.drive_id, "it does not answer")
     if drive.state not in ANSWERING:
         return status

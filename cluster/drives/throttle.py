@@ -148,6 +148,10 @@ class BackgroundSwitch:
         return _REQUEST_BYTES * self.fair_window
 
     def _size_window(self) -> float:
+        """Returns the weight of the work that may be in flight, in bytes.
+
+        The window is full while no client waits, and shrinks with the contention, but not below the fair share.
+        """
         unused = _FULL_WINDOW * (1 - self.contention)
         return _REQUEST_BYTES * max(unused, self.fair_window, _LEAST_WINDOW)
 
@@ -222,16 +226,17 @@ class Throttle:
         self._speed = math.inf  # in bytes per second
         self._paid_at = 0.0  # when the speed limit will have covered all bytes that were charged
 
-    def delay(self, priority: Priority, worked: float, late_seconds: float = 0.0) -> float:
-        """Returns the seconds to wait after a piece of work that took `worked` seconds.
+    def delay(self, priority: Priority, worked_seconds: float, late_seconds: float = 0.0) -> float:
+        """Returns the seconds to wait after a piece of work that took `worked_seconds`.
 
         `late_seconds` is how long the work has been overdue. Overdue work is only delayed by congestion.
         """
-        least, most = priority.value
+        least_factor, most_factor = priority.value
         if priority is Priority.REPAIR and self.switch.fair_window >= _LEAST_WINDOW:
             return 0.0  # the window alone limits it to its share
-        if priority not in self._congestion:
-            return worked * least * self.switch.contention
+        if priority not in self._congestion:  # repairs and moves yield to the clients of all nodes
+            return worked_seconds * least_factor * self.switch.contention
+        # The other work yields to whatever has used this drive since its last piece.
         before = self._last_load[priority]
         load = self.load()
         self._last_load[priority] = load
@@ -240,15 +245,19 @@ class Throttle:
             control = self._congestion[priority]
             factor = control.delay_factor(load.commit_seconds, late_seconds, trio.current_time())
         elif load.reads == before.reads:
-            return 0.0
+            return 0.0  # the drive is idle
         if late_seconds:
-            least = 0.0
-        return worked * min(max(factor, least), most)
+            least_factor = 0.0
+        return worked_seconds * min(max(factor, least_factor), most_factor)
 
     async def pause(
         self, priority: Priority, begun: float, *, moved: float = 0.0, late_seconds: float = 0.0
     ) -> None:
-        """Waits after a piece of work that began at the Trio time `begun`, and read or wrote `moved` bytes."""
+        """Waits after a piece of work that began at the Trio time `begun`, and read or wrote `moved` bytes.
+
+        It waits for the delay, then until the speed limit has covered these bytes, and then for as long as background
+        work is paused. A cleanup only waits for the delay, because it frees space.
+        """
         switch = self.switch
         delay = self.delay(priority, trio.current_time() - begun, late_seconds)
         if priority in _CLEANUPS:
@@ -258,11 +267,12 @@ class Throttle:
         paid_at = self._paid_at
         settings = switch.settings
         if priority is Priority.SCRUB and delay:
+            # The drives of a node take turns, so that their scrubs together use no more CPU time than one.
             async with switch.scrub_delays:
                 await switch.sleep(delay)
         elif delay:
             await switch.sleep(delay)
-        if moved and switch.settings == settings:
+        if moved and switch.settings == settings:  # new settings may have another limit
             await switch.sleep(paid_at - trio.current_time())
         await switch.wait_running()
 
@@ -290,7 +300,7 @@ class Throttle:
 
     def _charge(self, moved: float, begun: float) -> float:
         """Charges bytes to the speed limit. Returns for how many seconds after `begun` earlier work has used it up."""
-        if self._speed != self.switch.speed:
+        if self._speed != self.switch.speed:  # what was charged under another limit is forgiven
             self._speed = self.switch.speed
             self._paid_at = begun
         start = max(self._paid_at, begun) if self._speed < math.inf else begun

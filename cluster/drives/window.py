@@ -38,6 +38,7 @@ class Window:
             self._admit()
 
     def _admit(self) -> None:
+        """Admits the waiting work in order, for as long as it fits. Anything fits if nothing is in flight."""
         while self._queue:
             admitted, weight = next(iter(self._queue.items()))
             if self._held and self._held + weight > self._limit():
