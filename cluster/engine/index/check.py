@@ -84,17 +84,18 @@ class SqlChecks(SqlIndex[_Db]):
                     continue
                 bodies = self._check_bodies(head, page)
                 page.size += _ROW_BYTES + len(head.state) + sum(map(len, bodies.values()))
-                place = holdings.find(row)
+                holding = holdings.find(row)
                 is_old = head.flags & CHOSEN and head.ballot.hlc <= old_ms
-                if is_old and place is not None and place.role is DriveRole.VOTER:
+                if is_old and holding is not None and holding.role is DriveRole.VOTER:
                     named = _named_data(head, bodies)
-                    owners |= dict.fromkeys(named, (owner_row(row), place.position))
+                    owners |= dict.fromkeys(named, (owner_row(row), holding.position))
             page.lacking = {data_id: owners[data_id] for data_id in self.lacking(list(owners))}
         if len(heads) == limit:
             page.next = RowKey(heads[-1][0] + b"\0")
         return page
 
     def _check_bodies(self, head: HeadRow, page: CheckedHeads) -> dict[bytes, bytes]:
+        """Returns the intact bodies of a row by their ids, and adds the others to `page.bad_bodies`."""
         bodies: dict[bytes, bytes] = {}
         for body, rowid in unpack_bodies(head.bodies).items():
             data = self.body(rowid)
@@ -139,7 +140,8 @@ class SqlChecks(SqlIndex[_Db]):
 
     def shard_bytes(self, after: DataId, before: DataId | None) -> int:
         """Returns the total size of the shards strictly between two data ids. This scans all their rows."""
-        stop, values = ("", (after,)) if before is None else (" AND data_id < ?", (after, before))
+        stop = "" if before is None else " AND data_id < ?"
+        values = (after,) if before is None else (after, before)
         sql = f"SELECT sum(bytes) FROM shard WHERE data_id > ?{stop}"
         return int(self._one(sql, values)[0] or 0)
 
@@ -161,6 +163,7 @@ class IndexCheck(Index, SqlChecks[apsw.Connection]):
             self._check_table(str(table))
 
     def _check_table(self, table: str) -> None:
+        """Runs SQLite's integrity check on a table and its SQL indexes. Raises apsw.Error if it finds damage."""
         finding = self._one(f"PRAGMA integrity_check({table})")[0]
         if f"error code={apsw.SQLITE_IOERR_DATA}" in finding:
             raise apsw.exception_for(apsw.SQLITE_IOERR_DATA)  # as any other read of the page would
@@ -173,7 +176,11 @@ class IndexCheck(Index, SqlChecks[apsw.Connection]):
             raise MisplacedPageError("body")
 
     def read_tree(self, name: str, after: TreeKey) -> TreeKey:
-        """Reads the pages of some rows of one of TREES, and returns the last key. The start and the end are ()."""
+        """Reads the next rows of one of TREES after the key `after`, so that SQLite verifies their pages.
+
+        Returns the key at which to continue. The empty tuple stands for the start in `after`, and for the end in the
+        result.
+        """
         key, source = TREES[name]
         columns = key
         if not source:  # all columns of a table are read, because they may be in overflow pages

@@ -42,6 +42,7 @@ class CommitDelay:
         self._writers = max(min(writers, _MAX_WRITERS), self._writers * decay)
 
     def _expects_more(self, writers: int) -> bool:
+        """Returns whether one more writer would still be within the share of the usual writers that is waited for."""
         return writers + 1 <= self._writers * _WAIT_FRACTION
 
 
@@ -70,6 +71,7 @@ class SharedAlarm:
                 self._sleep.deadline = math.inf
 
     async def _run(self) -> None:
+        """Sleeps until the deadline that `add` sets cancels the sleep, makes all calls, and starts over."""
         while True:
             with self._sleep:
                 await trio.sleep_forever()

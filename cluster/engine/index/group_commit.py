@@ -72,6 +72,11 @@ class GroupCommit:
         incarnation: int,
         durable: int = 0,
     ) -> None:
+        """`begin` starts the commit of a batch, and `soon` calls its argument at the end of this tick.
+
+        `on_failure` receives the reason when committing stops for good. `incarnation` identifies this opening of the
+        drive, and `durable` is the number of the last batch that the index has.
+        """
         self._begin = begin
         self._soon = soon
         self._on_failure = on_failure
@@ -148,6 +153,7 @@ class GroupCommit:
             if operations >= _EARLY_COMMIT_OPERATIONS and not self._waits_for_writers():
                 self._launch()
         elif operations >= _SECOND_COMMIT_OPERATIONS and in_flight.is_written:
+            # The writer has finished, but its callback cannot run before this tick ends.
             self._unannounced.append(in_flight)
             self.in_flight = None
             self.durable += 1
@@ -186,6 +192,7 @@ class GroupCommit:
         self._begin(batch, self._on_committed)
 
     def _on_committed(self, batch: Batch, error: str) -> None:
+        """Handles the end of a commit: notifies those who wait for the batch, and starts the next commit."""
         if self._unannounced and self._unannounced[0] is batch:
             del self._unannounced[0]  # `launch_early` has already counted it as durable
         elif self.in_flight is not batch:

@@ -145,6 +145,7 @@ class GroupRead:
         return partial(self._withdraw_scan, scan)
 
     def _withdraw_scan(self, scan: _Scan) -> None:
+        """Drops a scan that is still queued, and gives its callback an error. One that has begun is not affected."""
         if scan in self._scans:
             del self._scans[scan]
             self._pending -= 1
@@ -162,6 +163,7 @@ class GroupRead:
     async def _wait_for(
         self, submit: Callable[..., Withdraw | None], work: Callable[[IndexReads], _T]
     ) -> _T:
+        """Passes `work` to `submit`, which is one of the two methods of that name, and waits for the result."""
         is_done = trio.Event()
         result: list[Any] = []
 
@@ -187,15 +189,17 @@ class GroupRead:
             self._soon(self._launch)
 
     def _launch(self) -> None:
+        """Hands the lookups of this tick to the reader, and then the next scan, if it may begin."""
         self._is_scheduled = False
         reads = self._waiting
         self._waiting = []
         if self._heads and not self._reads_heads and self._head_receiver is not None:
+            # The queued head rows become one read, of which only one runs at a time.
             self._reads_heads = True
             asked = self._heads
-            self._heads = {}
-            if len(asked) > _MAX_HEADS:
-                self._heads = asked
+            if len(asked) <= _MAX_HEADS:
+                self._heads = {}
+            else:
                 asked = dict(islice(asked.items(), _MAX_HEADS))
                 for row in asked:
                     del self._heads[row]
@@ -219,9 +223,11 @@ class GroupRead:
         self._launch_scan()
 
     def _measured(self, work: Callable[[IndexReads], _T]) -> Callable[[IndexReads], _T]:
+        """Returns `work`, wrapped so that the prefetcher learns how long it waits for the disk."""
         return partial(self._prefetcher.measure, work) if self._prefetcher else work
 
     def _launch_scan(self) -> None:
+        """Starts the oldest scan, unless another one runs, or a lookup that was under way when it was queued."""
         if not self._scans or self._failed or self._last_scan in self._in_flight:
             return
         scan = next(iter(self._scans))
@@ -232,11 +238,13 @@ class GroupRead:
             self._hand_over(self._begin_scan, [scan.read])
 
     def _hand_over(self, begin: _Begin, reads: list[Read]) -> None:
+        """Passes reads to a reader under a new launch number, by which `_deliver` finds them again."""
         self._launched += 1
         self._in_flight[self._launched] = reads
         begin(reads, partial(self._deliver, self._launched))
 
     def _deliver(self, launched: int, results: list[Result]) -> None:
+        """Passes the results of the launch with the number `launched` to their callbacks."""
         if self._in_flight.pop(launched, None) is None:
             return  # `fail` has already given these reads the error
         self._pending -= len(results)
@@ -246,6 +254,7 @@ class GroupRead:
     def _answer(
         self, done: Callable[[Any, str], None], value: Any, error: str, is_broken: bool
     ) -> None:
+        """Passes one result to its callback, or the drive's error if the drive has failed, even by this read."""
         if is_broken:
             self._on_broken(error)
         if self._failed:
@@ -266,6 +275,7 @@ class GroupRead:
             self._refuse(reads)
 
     def _refuse(self, reads: list[Read]) -> None:
+        """Gives these reads the error with which the drive has failed."""
         self._pending -= len(reads)
         call_all((done, (None, self._failed)) for _, done in reads)
 

@@ -70,14 +70,15 @@ class Incarnations:
     def find_rollback(self, watermark: CommitWatermark) -> str:
         """Describes the rollback that a peer's watermark proves, or returns "" if it proves none."""
         ends = dict(self.history)
-        if watermark.incarnation in ends:
+        if watermark.incarnation in ends:  # it must have got as far as the peer has seen
             last_commit = ends[watermark.incarnation]
         elif self._past and self._past[0].start < watermark.durable <= self._opened_at:
+            # The history covers this commit number, but says that another incarnation has made the commit.
             return (
                 "commits were lost that had been reported as durable: "
                 "this is an old copy of the drive, which has made other commits since"
             )
-        else:
+        else:  # the incarnation is older than the history, or later than this copy of the drive
             last_commit = self._opened_at
         return describe_rollback(acknowledged=watermark.durable, found=last_commit)
 

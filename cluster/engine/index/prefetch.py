@@ -66,7 +66,7 @@ class PrefetchThreads:
         self._seeks = SeekLoad()
 
     def measure(self, work: Callable[[IndexReads], _T], index: IndexReads) -> _T:
-        """See Prefetcher."""
+        """Runs lookups in a reader's thread, and updates `is_cold` by how long they have waited for the disk."""
         begun, blocks_before = _sample()
         result = work(index)
         ended, blocks = _sample()
@@ -75,7 +75,7 @@ class PrefetchThreads:
         return result
 
     def add(self, row: RowKey, *, with_body: bool) -> None:
-        """See Prefetcher."""
+        """Queues a row whose pages are to be read ahead, and starts a thread for it if none is idle."""
         if self._is_stopped or len(self._waiting) >= _MAX_WAITING:
             return
         self._waiting[row] = with_body
@@ -84,17 +84,20 @@ class PrefetchThreads:
                 self._threads.append(self._start_thread())
                 self._idle.append(self._threads[-1])
         if self._idle:
-            self._go_on(self._idle.pop(), [])
+            self._prefetch_next(self._idle.pop(), [])
 
     def discard(self, row: RowKey) -> None:
         """See Prefetcher."""
         self._waiting.pop(row, None)
 
-    def _go_on(self, thread: ReaderThread, _: list[Result]) -> None:
+    def _prefetch_next(self, thread: ReaderThread, _: list[Result]) -> None:
+        """Gives a thread the oldest queued row, and calls itself when that is read. Without one, the thread idles."""
         if self._waiting:
             row, with_body = self._waiting.popitem(last=False)
             work = partial(read_heads, {row: with_body})
-            thread.begin([(partial(self.measure, work), _ignore)], partial(self._go_on, thread))
+            thread.begin(
+                [(partial(self.measure, work), _ignore)], partial(self._prefetch_next, thread)
+            )
         else:
             self._idle.append(thread)
 

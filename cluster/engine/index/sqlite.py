@@ -83,6 +83,7 @@ class Index(SqlIndex[apsw.Connection]):
             raise
 
     def _configure(self, *, writable: bool) -> None:
+        """Sets up a new connection. The writable one also creates the tables, and the triggers that commits need."""
         run = partial(self._db.execute, can_cache=False)  # no memory for statements that run once
         if writable:
             self._db.reserve_bytes("main", RESERVED_BYTES)
@@ -144,6 +145,7 @@ class Index(SqlIndex[apsw.Connection]):
         return range(copied, frames)
 
     def _create(self) -> None:
+        """Creates the tables of an empty index. Raises IndexVersionError if they exist in another version."""
         version = self._one("PRAGMA user_version")[0]
         if version == 0:
             with transaction(self._db):
@@ -217,6 +219,7 @@ class Index(SqlIndex[apsw.Connection]):
                 self._db.execute("ROLLBACK")
 
     def _copy_most_of_log(self) -> None:
+        """Checkpoints without blocking the writer, repeatedly, until a pass has had little to copy."""
         moved = 0
         for _ in range(_CHECKPOINT_PASSES):
             before = moved
@@ -225,6 +228,7 @@ class Index(SqlIndex[apsw.Connection]):
                 break
 
     def _copy_rest_of_log(self, *, truncate: bool) -> None:
+        """Finishes a checkpoint while the writer is blocked. Raises apsw.BusyError if a reader takes too long."""
         self._db.set_busy_timeout(_RESTART_MS)
         mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if truncate else apsw.SQLITE_CHECKPOINT_RESTART
         self._db.wal_checkpoint(mode=mode)
@@ -243,20 +247,22 @@ class Index(SqlIndex[apsw.Connection]):
     # -- reading
 
     def _read_checked(self, source: str, arguments: Sequence[Any]) -> list[CheckedRow]:
+        """Like that of SqlIndex, but in one step if possible. It also examines the key of each corrupt row."""
         try:
             joined = read_joined(self._db, source, arguments)
             rows = super()._read_checked(source, arguments) if joined is None else joined
         except TypeError as error:  # the columns of another table
             raise MisplacedPageError("head") from error
-        for row in rows:
-            if row[1] is None:
-                _check_key(row[0], row[2])
+        for key, ballot, flags, _, _ in rows:
+            if ballot is None:
+                _check_key(key, flags)
         return rows
 
     def _rows(self, columns: str, start: RowKey, stop: RowKey | None, limit: int) -> list[Any]:
+        """Like that of SqlIndex, but raises apsw.CorruptError if it meets a long key whose end is zeroed."""
         self._check_search(start)
         rows = super()._rows(columns, start, stop, limit)
-        for row in rows:
+        for row in rows:  # each begins with the key, the ballot and the flags
             if row[1] == _NO_BALLOT:
                 _check_key(row[0], row[2])
         return rows
@@ -266,7 +272,7 @@ class Index(SqlIndex[apsw.Connection]):
         return super()._scan(start, stop, limit, skip)
 
     def heads(self, rows: Sequence[RowKey]) -> dict[RowKey, HeadRow | None]:
-        """See IndexReads."""
+        """See IndexReads. If this drive alone is a quorum, it verifies that no misplaced page hides an absent row."""
         for row in rows:
             self._check_search(row)
         heads = super().heads(rows)
@@ -277,7 +283,7 @@ class Index(SqlIndex[apsw.Connection]):
         return heads
 
     def body(self, rowid: int) -> bytes | None:
-        """See IndexReads."""
+        """See IndexReads. Before it reports a body as missing, it verifies that no misplaced page hides it."""
         if (data := super().body(rowid)) is None:
             self._check_round_trip("body", rowid)
         return data
@@ -290,6 +296,7 @@ class Index(SqlIndex[apsw.Connection]):
     def _skip_rows(
         self, source: str, start: RowKey, stop: RowKey | None, count: int
     ) -> RowKey | None:
+        """Like that of SqlIndex. If this drive alone is a quorum, it verifies that no row was hidden on the way."""
         bound = super()._skip_rows(source, start, stop, count)
         if self.is_quorum and source == ALL_HEADS:
             if bound is None and stop is not None:  # a misplaced row may have ended the range early
@@ -299,6 +306,10 @@ class Index(SqlIndex[apsw.Connection]):
         return bound
 
     def _check_round_trip(self, table: str, start: RowKey | int, steps: int = 0) -> None:
+        """Raises MisplacedPageError unless stepping over `steps` rows from `start` and back leads to `start`.
+
+        A page that is old or in the wrong place breaks that, even if it only hides rows.
+        """
         if self._one(_ROUND_TRIPS[table], (start, steps))[0]:
             raise MisplacedPageError(table)
 
@@ -310,7 +321,11 @@ class Index(SqlIndex[apsw.Connection]):
         return before, behind
 
     def _check_search(self, key: RowKey) -> None:
-        """Raises apsw.CorruptError if a key that has lost its end misleads a search, which then ends just after it."""
+        """Raises apsw.CorruptError if a search for a long key may be misled by a stored key whose end is zeroed.
+
+        The end of a long key is in an overflow page, and a page of zeros passes its checksum. The damaged key sorts
+        earlier than the real one, so a search for the real one ends just after it.
+        """
         if len(key) > _LOCAL_KEY_BYTES:
             self._check_previous(key)
 
@@ -322,6 +337,7 @@ class Index(SqlIndex[apsw.Connection]):
                 self._check_search(key)
 
     def _check_previous(self, key: RowKey) -> None:
+        """Raises apsw.CorruptError if the row before `key` has a long key whose end is zeroed."""
         sql = "SELECT row, flags, ballot FROM head WHERE row < ? ORDER BY row DESC LIMIT 1"
         previous = self._one(sql, (key,))
         if previous is None:

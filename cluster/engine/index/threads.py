@@ -49,6 +49,7 @@ class WriterThread:
         self._queue.put((batch, on_committed))
 
     def _work(self) -> None:
+        """Commits the queued batches until `stop` is called, and reports each outcome to the Trio thread."""
         while (handed := _wait_for_work(self._queue, self._on_idle)) is not None:
             batch, on_committed = handed
             error = ""
@@ -94,6 +95,7 @@ class ReaderThread:
         self._queue.put((reads, deliver))
 
     def _work(self) -> None:
+        """Runs the queued reads until `stop` is called. The connection is opened at the first read."""
         index: SqlIndex[Any] | None = None
 
         def drop_cache() -> None:
@@ -129,6 +131,7 @@ class ReaderThread:
 
 
 def _wait_for_work(handed: "queue.SimpleQueue[_T]", on_idle: Callable[[], None]) -> _T:
+    """Returns the next element of the queue, and calls `on_idle` once if it has to wait for several seconds."""
     try:
         return handed.get(timeout=_IDLE_SECONDS)
     except queue.Empty:

@@ -98,7 +98,11 @@ def create_total_triggers(db: apsw.Connection) -> None:
 
 
 def pack_counts(counts: Counts) -> tuple[int, int, int, int]:
-    """Returns the columns `numbers`, `bytes`, `surplus` and `tiered` of a head row of at most 10,000 versions."""
+    """Returns the columns `numbers`, `bytes`, `surplus` and `tiered` of a head row of at most 10,000 versions.
+
+    From its lowest bit, `numbers` has one bit for the object, 16 bits each for the versions and the delete markers, and
+    then the uploads. `surplus` is what counts towards quotas beyond `bytes`.
+    """
     numbers = (
         counts.objects | counts.versions << 1 | counts.delete_markers << 17 | counts.uploads << 33
     )

@@ -37,4 +37,5 @@ def keep_log(index: Path) -> None:
 
 
 def _names(index: Path) -> tuple[Path, Path]:
+    """Returns the path of the log as SQLite names it, and that of the hard link to it."""
     return index.with_name(f"{index.name}-wal"), index.with_name(f"{index.name}-log")

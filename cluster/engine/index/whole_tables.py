@@ -97,7 +97,11 @@ def check_whole(index: Index) -> None:
 def _read_rows(
     db: apsw.Connection, table: str, after: TreeKey
 ) -> tuple[list[tuple[Any, ...]], bool]:
-    """Returns some rows, and whether they are the last. A step for each row would wait for the GIL each time."""
+    """Returns the rows of a table after a key, up to the size of a piece, and whether they are the last.
+
+    Each query returns its whole result as one JSON value, because a step for each row would wait for the GIL each time.
+    The first query gets the columns, the second the sizes of the rows, and the third the rows that fit.
+    """
 
     def read(value: str, source: str, *arguments: Any) -> Any:
         sql = f"SELECT json_group_array({value}) FROM {source}"
@@ -132,22 +136,23 @@ def _decode_blobs(column: Sequence[str | None]) -> list[bytes | None]:
 
 
 def _check_rows(db: apsw.Connection, table: str, rows: Sequence[tuple[Any, ...]]) -> None:
-    named: set[int] = set()
+    """Raises DamagedIndexError if one of these rows fails its checksum, or refers to a body row that is absent."""
+    body_rowids: set[int] = set()
     is_intact = True
     if table == "head":
         for key, ballot, _, state, bodies, crc, *_ in rows:
             is_placeholder = not state  # it fails its checksum on purpose (ADR 80)
             is_intact &= is_placeholder or crc == crc32c.crc32c(key + ballot + state + bodies)
-            named.update(unpack_bodies(bodies).values())
+            body_rowids.update(unpack_bodies(bodies).values())
     elif table == "shard":
-        named = {body for *_, body in rows if body is not None}
+        body_rowids = {body for *_, body in rows if body is not None}
     elif table == "body":
         is_intact = all(crc == body_crc(rowid, data) for rowid, data, crc in rows)
     if not is_intact:
         raise DamagedIndexError(f"a row of its table `{table}` fails its checksum")
-    if not named:
+    if not body_rowids:
         return
     sql = "SELECT count(*) FROM body WHERE id IN (SELECT value FROM json_each(?))"
-    present = db.execute(sql, (msgspec.json.encode(named).decode(),)).get
-    if present != len(named):
+    present = db.execute(sql, (msgspec.json.encode(body_rowids).decode(),)).get
+    if present != len(body_rowids):
         raise DamagedIndexError(f"its table `{table}` refers to data that it lacks")

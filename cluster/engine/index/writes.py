@@ -173,6 +173,7 @@ def transaction(db: apsw.Connection, *, end: str = "COMMIT") -> Iterator[None]:
 
 
 def _write(db: apsw.Connection, changes: Sequence[Change]) -> None:
+    """Runs the smallest prepared statement that holds these changes, padded with NULLs and with empty changes."""
     size = next(size for size in _SIZES if size >= len(changes))
     values: list[Any] = []
     for change in changes:
@@ -226,6 +227,8 @@ def _set_state(head: HeadRow) -> Change:
 
 
 def _put_head(head: HeadRow, body: tuple[int, bytes] | None) -> Change:
+    """Returns the change that stores a head row, and with it any one body row, given as its rowid and data."""
+    # A row that stands for an unknown state is stored with a wrong checksum on purpose.
     crc = head.crc ^ 1 if head.is_corrupt else head.crc
     stored = head.row, head.ballot.pack(), head.flags, head.state, head.bodies, crc
     change = _PUT_HEAD, *stored, *pack_counts(head.counts)

@@ -95,6 +95,10 @@ def parse_node(page: bytes, start: int = 0) -> TreePage:
 
 
 def _parse_cell(page: bytes, kind: int, start: int) -> Cell:
+    """Parses the cell at the offset `start` of a page of this kind.
+
+    Only inner pages have a child, only tables with rowids have a rowid, and their inner pages have no payload.
+    """
     offset = start
     child = 0
     size = 0
@@ -109,6 +113,7 @@ def _parse_cell(page: bytes, kind: int, start: int) -> Cell:
     max_local = _MAX_TABLE_BYTES if kind == TABLE_LEAF else _MAX_INDEX_BYTES
     if size <= max_local:
         return Cell(page[start : offset + size], child, rowid, size, page[offset : offset + size])
+    # The payload overflows. If possible, so much of it stays in this page that all overflow pages are full.
     preferred_local = MIN_LOCAL_BYTES + (size - MIN_LOCAL_BYTES) % OVERFLOW_BYTES
     end = offset + (preferred_local if preferred_local <= max_local else MIN_LOCAL_BYTES)
     return Cell(page[start : end + 4], child, rowid, size, page[offset:end], read_number(page, end))
@@ -126,6 +131,7 @@ def decode_columns(payload: bytes) -> Iterator[Column]:
     while offset < header_end:
         serial_type, offset = _read_varint(payload, offset)
         start = end
+        # From 12 on, a serial type is a BLOB if it is even and a text if it is odd, and encodes the length.
         end += _INTEGER_BYTES.get(serial_type, max(0, serial_type - 12) // 2)
         if end > len(payload):
             return
@@ -154,7 +160,10 @@ def list_types(payload: bytes) -> list[type]:
 
 
 def _read_varint(data: bytes, start: int) -> tuple[int, int]:
-    """Returns a number and the offset after it."""
+    """Returns a variable-length integer and the offset after it.
+
+    Each of the first eight bytes has seven bits of the number, and a high bit if more follow. A ninth has eight.
+    """
     value = 0
     for offset in range(start, start + 8):
         value = value << 7 | data[offset] & 0x7F

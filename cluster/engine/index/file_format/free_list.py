@@ -79,12 +79,14 @@ def follow_trunks(page: int, read: Callable[[int], bytes | None]) -> Iterator[tu
 
 
 def _unpack_trunk(page: bytes) -> Trunk:
+    """Parses a trunk page without verifying it. An impossible number of leaves is cut to what the page can hold."""
     following, count = _TRUNK_HEADER.unpack_from(page)
     leaves = struct.unpack_from(f">{min(count, _MAX_LEAVES)}I", page, _TRUNK_HEADER.size)
     return Trunk(following, leaves)
 
 
 def _verify(page: bytes) -> None:
+    """Raises apsw.CorruptError if a page is incomplete or fails its checksum."""
     if len(page) != PAGE_BYTES:
         raise apsw.CorruptError("the free list leads beyond the end of the file")
     if find_mismatches(page):

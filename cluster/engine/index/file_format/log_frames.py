@@ -63,11 +63,14 @@ def parse_frames(header: bytes, data: bytes, first: int) -> Iterator[LogFrame]:
     magic, salt, low, high = _HEADER.unpack(header)
     starts = range(0, len(data) - FRAME_BYTES + 1, FRAME_BYTES)
     frames = [_FRAME.unpack_from(data, start) for start in starts]
+    # Frames with another salt at the end are left from an earlier use of the file, and need no checksums.
     while frames and frames[-1][2] != salt:
         frames.pop()
     if not frames:
         return
-    stored = [high << 32 | low, *(frame[4] << 32 | frame[3] for frame in frames)]
+    # The checksum of each frame continues the one that is stored before it, beginning with that of the header.
+    stored = [high << 32 | low]
+    stored += [frame_high << 32 | frame_low for *_, frame_low, frame_high in frames]
     words = _order_words(data[: len(frames) * FRAME_BYTES], magic)
     computed = compute_checksums(words, FRAME_BYTES, _SUMMED, stored[:-1])
     for index, (page, size, own_salt, _, _) in enumerate(frames):
@@ -82,14 +85,17 @@ def parse_frames(header: bytes, data: bytes, first: int) -> Iterator[LogFrame]:
 
 
 def find_end(frames: Iterable[LogFrame]) -> LogEnd:
-    """Judges all frames of a log, in order.
+    """Returns where SQLite's recovery would stop in these frames, and whether it would drop durable commits.
+
+    The frames are valid up to the first one that is invalid or absent. If a commit lies behind that, and a valid frame
+    follows the commit, then a later transaction had begun, and so the bad frame had been synced.
 
     Earlier crashes may have left frames behind the end. None of them continues the checksum of a commit there, because
     SQLite continues only a commit that it has synced or recovered.
     """
     committed = 0
     valid = 0
-    after_commit = -1
+    after_commit = -1  # the number of the frame that follows the last commit behind the valid ones
     for frame in frames:
         if frame.is_valid and frame.number == valid:
             valid += 1
@@ -103,6 +109,7 @@ def find_end(frames: Iterable[LogFrame]) -> LogEnd:
 
 
 def _order_words(data: bytes, magic: int) -> bytes:
+    """Returns the 32-bit words of `data` in little-endian order, given the magic number of their log."""
     if magic != _BIG_ENDIAN:
         return data
     words = array("I", data)

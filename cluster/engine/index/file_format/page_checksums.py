@@ -23,9 +23,11 @@ def find_mismatches(data: bytes) -> list[int]:
 def compute_checksums(
     data: bytes, size: int, summed: Iterable[int], seeds: Sequence[int]
 ) -> Sequence[int]:
-    """Continues each seed over the pairs of words `summed` of one piece of `size` bytes. The log has the same checksum.
+    """Returns SQLite's checksum for each piece of `size` bytes in `data`, such as a page or a frame of the log.
 
-    Each piece has a lane of 64 bits in one large integer, so that the loop runs once for all pieces.
+    There is one seed for each piece, from which its checksum continues. `summed` has the indexes of the pairs of 32-bit
+    words that the checksum covers. Each piece has a lane of 64 bits in one large integer, so that the loop runs once
+    for all pieces.
     """
     count = len(seeds)
     step = size // 8

@@ -20,7 +20,11 @@ _MOVES = "SELECT count(*) FROM heal WHERE data_id = ? AND reason = ?"
 def read_backlog(
     db: SqlConnection, steps: Iterable[int], without: Collection[DataId], moving: int
 ) -> Backlog:
-    """See IndexReads.backlog. The repair queue has `moving` entries with the reason MOVING."""
+    """Returns the number and the age of the hints, and the number of the shards that are moving to the drive.
+
+    `moving` is the number of such entries in the repair queue, from which those of the bodies in `without` are
+    subtracted. `steps` limits the search for the oldest hint; see `_date_hints`.
+    """
     ((hints,),) = db.execute(_HINTS, (AFTER_SYSTEM, ROWS_PASSED)).fetchall()
     hint_ms = _date_hints(db, steps, hints) if 0 < hints < ROWS_PASSED else 0
     if moving:

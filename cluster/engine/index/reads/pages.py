@@ -31,14 +31,14 @@ class IndexPages:
         self._reads = reads
 
     def show(self, request: ListRows, holdings: Holdings, reply: ReplyTo) -> Withdraw:
-        """Reads one page from the index, and replies with the rows of the requested set on which the drive votes."""
+        """Reads one page from the index, and replies with the rows of the requested kind on which the drive votes."""
 
         def work(index: IndexReads) -> RowPage:
             page = _FINDERS[request.kind](request, index)
             if request.key_space == KeySpace.SYSTEM:
                 return page
-            voted = find_voted_rows(holdings, [at.row for at in page.rows])
-            return RowPage([at for at in page.rows if at.row in voted], page.next)
+            voted = find_voted_rows(holdings, [named.row for named in page.rows])
+            return RowPage([named for named in page.rows if named.row in voted], page.next)
 
         def on_read(page: RowPage | None, error: str) -> None:
             reply(Failed(error) if page is None else self._without_deleted(page))
@@ -47,13 +47,16 @@ class IndexPages:
 
     def _without_deleted(self, page: RowPage) -> RowPage:
         dead = self._control.dead
-        return RowPage([at for at in page.rows if bucket_of(at.row) not in dead], page.next)
+        return RowPage(
+            [named for named in page.rows if bucket_of(named.row) not in dead], page.next
+        )
 
 
 def _find_chosen(request: ListRows, index: IndexReads) -> RowPage:
-    found = index.scan_flags(request.start, request.stop, request.limit)
-    chosen = [RowAt(row, ballot) for row, ballot, flags in found if flags & CHOSEN]
-    return RowPage(chosen, _row_after(found[-1][0]) if len(found) == request.limit else None)
+    """Returns those of the next rows that have the chosen flag."""
+    listed = index.scan_flags(request.start, request.stop, request.limit)
+    chosen = [RowAt(row, ballot) for row, ballot, flags in listed if flags & CHOSEN]
+    return RowPage(chosen, _row_after(listed[-1][0]) if len(listed) == request.limit else None)
 
 
 def _find_tombstones(request: ListRows, index: IndexReads) -> RowPage:
@@ -61,13 +64,15 @@ def _find_tombstones(request: ListRows, index: IndexReads) -> RowPage:
     rows, following = index.tombstones(
         request.start, request.stop, request.before_ms, request.limit
     )
-    young = [at.row for at in rows if at.ballot.hlc >= request.before_ms - DELETIONS_KEPT_MS]
+    young = [
+        named.row for named in rows if named.ballot.hlc >= request.before_ms - DELETIONS_KEPT_MS
+    ]
     kept = set()
     for row, head in index.heads(young).items():
         with suppress(msgspec.DecodeError):  # a corrupt row remembers nothing
             if head is not None and decode_state(head.state).deleted:
                 kept.add(row)
-    return RowPage([at for at in rows if at.row not in kept], following)
+    return RowPage([named for named in rows if named.row not in kept], following)
 
 
 def _find_stray_parts(request: ListRows, index: IndexReads) -> RowPage:
@@ -89,27 +94,28 @@ def _part_heads(request: ListRows, index: IndexReads) -> tuple[list[HeadRow], Ro
     The part rows of a bucket are contiguous, so the scan jumps from one such range to the next, at the cost of one
     extra row read per bucket.
     """
-    found: list[HeadRow] = []
+    parts: list[HeadRow] = []
     cursor = request.start
     for _ in range(_BUCKETS_AT_A_TIME):
         ahead = index.checked_heads(cursor, None, 1)
         if not ahead:
-            return found, None
+            return parts, None
         bucket = bucket_of(ahead[0][0])
         start, stop = parts_span(bucket)
-        remaining = request.limit - len(found)
+        remaining = request.limit - len(parts)
         heads = index.checked_heads(max(cursor, start), stop, remaining)
-        found += [head for _, head in heads if head is not None]
+        parts += [head for _, head in heads if head is not None]
         if len(heads) == remaining:
-            return found, _row_after(heads[-1][0])
+            return parts, _row_after(heads[-1][0])
         beyond = successor(bucket)
         if beyond is None:
-            return found, None
+            return parts, None
         cursor = RowKey(beyond)
-    return found, cursor  # a bare bucket id sorts before all rows of that bucket
+    return parts, cursor  # a bare bucket id sorts before all rows of that bucket
 
 
 def _open_uploads(head: HeadRow | None) -> set[UploadId]:
+    """Returns the uploads that the row of a key lists as open, or none if the row is corrupt."""
     if head is None:
         return set()
     try:

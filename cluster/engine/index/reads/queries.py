@@ -98,6 +98,7 @@ class SqlIndex(ABC, Generic[_Db]):
         return next(iter(self._db.execute(sql, arguments)), None)
 
     def _read_checked(self, source: str, arguments: Sequence[Any]) -> list[CheckedRow]:
+        """Returns the head rows of `source`, which is the SQL after FROM. A corrupt row has no ballot."""
         return read_each(self._db, source, arguments)
 
     def _check_scan(self, start: RowKey, keys: Sequence[RowKey]) -> None:
@@ -140,7 +141,9 @@ class SqlIndex(ABC, Generic[_Db]):
         before = self._one("SELECT row FROM head WHERE row < ? ORDER BY row DESC LIMIT 1", (row,))
         behind = self._one("SELECT row FROM head WHERE row > ? ORDER BY row LIMIT 1", (row,))
         check_order("head", [*(before or ()), row, *(behind or ())])
-        return RowKey(before[0]) if before else None, RowKey(behind[0]) if behind else None
+        key_before = RowKey(before[0]) if before else None
+        key_behind = RowKey(behind[0]) if behind else None
+        return key_before, key_behind
 
     def body(self, rowid: int) -> bytes | None:
         """See IndexReads."""
@@ -175,6 +178,7 @@ class SqlIndex(ABC, Generic[_Db]):
         return self._scan(start, stop, limit, Skip.NOTHING)
 
     def _scan(self, start: RowKey, stop: RowKey | None, limit: int, skip: Skip) -> list[ScanRow]:
+        """Returns up to `limit` rows of a range, from which the database omits those that match `skip`."""
         span, arguments = _span(start, stop)
         if skip is not Skip.NOTHING:
             mask, hidden = skip.pattern
@@ -184,8 +188,13 @@ class SqlIndex(ABC, Generic[_Db]):
     def scan_past(
         self, start: RowKey, stop: RowKey | None, limit: int, skip: Skip
     ) -> tuple[list[ScanRow], RowKey | None]:
-        """See IndexReads."""
-        if skip is Skip.NO_CHANGES:
+        """Returns up to `limit` rows of a range that do not match `skip`, and the next cursor, or None at the end.
+
+        It reads in steps until the slice of time ends, so a page may be short. At first it reads all rows and filters
+        them here. Once half of a step is skipped, it lets the database filter, within a bounded number of rows per
+        step.
+        """
+        if skip is Skip.NO_CHANGES:  # an SQL index has just the wanted rows
             span, arguments = _span(start, stop)
             rows = self._read_page(span, arguments, limit, f"{OUTBOX_HEADS} AND")
             return rows, _next_key(rows[-1].row) if len(rows) == limit else None
@@ -277,6 +286,7 @@ class SqlIndex(ABC, Generic[_Db]):
         return list(_to_heads(rows).items())
 
     def _rows(self, columns: str, start: RowKey, stop: RowKey | None, limit: int) -> list[Any]:
+        """Returns these columns of up to `limit` head rows of a range, unverified. The first column must be the key."""
         span, arguments = _span(start, stop)
         sql = f"SELECT {columns} FROM head WHERE {span} ORDER BY row LIMIT ?"
         rows = self._db.execute(sql, (*arguments, limit)).fetchall()
@@ -319,6 +329,7 @@ class SqlIndex(ABC, Generic[_Db]):
         return shards
 
     def _read_shards(self, condition: str, arguments: Sequence[Any]) -> list[ShardRow]:
+        """Returns the rows of the shard table that match `condition`, which is the SQL after WHERE."""
         sql = f"SELECT data_id, position, owner, bytes, digests, body FROM shard WHERE {condition}"
         return [
             ShardRow(

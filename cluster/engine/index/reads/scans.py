@@ -68,6 +68,7 @@ def _join(
 
 
 def _split(joined: Any, shapes: list[_Shape]) -> list[CheckedRow]:
+    """Cuts the concatenated columns of `_join` into rows, by the lengths in `shapes`, and verifies their checksums."""
     rows = []
     end = 0
     for row_bytes, ballot_bytes, state_bytes, bodies_bytes, flags, crc in shapes:
