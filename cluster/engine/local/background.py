@@ -81,9 +81,9 @@ class DriveTasks:
         self._disk = 0  # see DriveUsage; it is looked up only once
         self._has_free_pages = trio.lowlevel.ParkingLot()
         self._writing = writing
-        self._seen = 0  # the last batch seen by follow_commits
-        self._guarded = 0  # the last batch seen by guard_directory
-        self._checkpointed = 0  # the last batch before the latest checkpoint
+        self._followed_batch = 0  # the last batch seen by follow_commits
+        self._guarded_batch = 0  # the last batch seen by guard_directory
+        self._checkpointed_batch = 0  # the last batch before the latest checkpoint
         self._discards: list[Callable[[], None]] = []
         self._discarded = trio.lowlevel.ParkingLot()
 
@@ -92,8 +92,8 @@ class DriveTasks:
 
         Outside the scrub window, the files of an idle drive are not examined, because that could wake its disk.
         """
-        is_idle = self._guarded == self._commits.durable
-        self._guarded = self._commits.durable
+        is_idle = self._guarded_batch == self._commits.durable
+        self._guarded_batch = self._commits.durable
         may_sleep = is_idle and self._throttle.switch.closed_seconds(self._runtime.wall_ms()) > 0
 
         def check() -> tuple[DriveState, str] | None:
@@ -120,9 +120,9 @@ class DriveTasks:
         """
         if self._health.state not in FULL and not self._writing:
             with trio.move_on_after(self._settings.guard_seconds):
-                await self._commits.wait_beyond(self._seen)
-        is_idle = self._seen == self._commits.durable
-        self._seen = self._commits.durable
+                await self._commits.wait_beyond(self._followed_batch)
+        is_idle = self._followed_batch == self._commits.durable
+        self._followed_batch = self._commits.durable
         await self.measure()
         await self._checkpoint(is_idle=is_idle)
 
@@ -149,7 +149,7 @@ class DriveTasks:
         self._update_fullness()
 
     def _query_disks(self, free_list_bytes: int) -> _Measurement:
-        """Blocks, and raises OSError."""
+        """Asks the file systems for their sizes, given that of the index's free list. Blocks, and raises OSError."""
         directory = self._directory
         files = self._files
         return _Measurement(
@@ -163,6 +163,7 @@ class DriveTasks:
         )
 
     async def _leave_as_missing(self, error: OSError) -> None:
+        """Takes the drive out of service because its free space could not be measured."""
         if self._directory.external:
             await self.guard_directory()  # it tells which of the two disks has failed
         reason = f"{self._directory.root} is gone ({error.strerror}): mount the drive"
@@ -187,6 +188,7 @@ class DriveTasks:
             self._space.of_index.update(total, free, self._reclaimable, committed=committed)
 
     def _update_fullness(self) -> None:
+        """Switches the drive between ACTIVE and the states of a full drive, by the last measurement."""
         before = self._health.state
         state = self._space.decide_state(before)
         if state is before and state not in FULL:
@@ -197,6 +199,7 @@ class DriveTasks:
         self._health.set_fullness(state, lacks_inodes=self._space.lacks_inodes, index=full_index)
 
     def _kept_bytes(self) -> int:
+        """Returns how many bytes of free pages the index keeps for new rows, rather than give them back."""
         usage = self._space.of_index.usage
         total = usage.total if usage else 0
         return min(_KEPT_BYTES, (total or UNLIMITED) // _KEPT_SHARE)
@@ -220,25 +223,31 @@ class DriveTasks:
             self._runtime.emit(HolesUnsupported(str(self._directory.index_root)))
 
     async def _checkpoint(self, *, is_idle: bool = False) -> None:
+        """Checkpoints the log if enough of it is in use, and truncates its file if that has grown too large.
+
+        `is_idle` says that nothing was committed during the last period. An idle or full drive empties its log.
+        """
         if (usage := self._space.of_index.usage) is None:
             return
-        # A replacement drive in a full set must hold as much as the others, so its log must stay small.
+        # A replacement drive in a full erasure set must hold as much as the others, so its log must stay small.
         file_limit = (usage.total or UNLIMITED) // _LOG_SHARE
-        limit = min(self._settings.checkpoint_bytes, file_limit // 2)
+        used_limit = min(self._settings.checkpoint_bytes, file_limit // 2)
         if self._health.state in FULL:
-            limit = 0  # reclaim every page of the log
+            used_limit = 0  # reclaim every page of the log
         if is_idle:
             file_limit = min(file_limit, _IDLE_LOG_BYTES)
         if is_idle and not self._writing:
-            limit = 0  # reads verify the pages of the database, but not those of the log
+            used_limit = 0  # reads verify the pages of the database, but not those of the log
         durable = self._commits.durable
-        if durable == self._checkpointed:
+        if durable == self._checkpointed_batch:
             if not is_idle:
                 return
-            limit = UNLIMITED  # nothing was committed, so only a large file calls for a checkpoint
-        checkpoint = partial(self._directory.checkpoint, limit, file_limit)
+            used_limit = (
+                UNLIMITED  # nothing was committed, so only a large file calls for a checkpoint
+            )
+        checkpoint = partial(self._directory.checkpoint, used_limit, file_limit)
         if await self._threads.run(checkpoint, may_take_long=True):
-            self._checkpointed = durable
+            self._checkpointed_batch = durable
             await self.measure()  # the checkpoint may have freed space
 
     def discard_later(self, discard: Callable[[], None]) -> None:

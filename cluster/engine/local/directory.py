@@ -212,6 +212,7 @@ class DriveDirectory:
         self.reconciled = skip_empty_directories(root, int(reconciled or 0))
 
     def _open_journal(self) -> None:
+        """Opens the journal, and records in the index whether the examination has found a rollback or a live copy."""
         prepared = self.prepared
         self.repair.read(self.writer, Index.control)  # this names a damaged page
         self.journal.open(self.writer, prepared.end, is_current=prepared.is_current)
@@ -224,9 +225,9 @@ class DriveDirectory:
             self.external.adopt_index(is_restored=bool(self.restored_ms))
 
     def fall_back(self, cluster: ClusterId, grace_ms: int) -> None:
-        """Runs VersionFallback if the drive is a restored copy. Call it before the drive serves.
+        """In a copy of a running store, replaces the versions whose files are missing by their predecessors.
 
-        It raises as `apply` does, and then leaves the directory closed and unlocked.
+        Call it before the drive serves. It raises as `apply` does, and then leaves the directory closed and unlocked.
         """
         if not (self.restored_ms and self.journal.is_wanted):
             return
@@ -246,12 +247,14 @@ class DriveDirectory:
             remove_unused(self.root, drive, directories, self.index_root)
 
     def _note_index(self) -> None:
+        """Notes the last commit and the layout on the drive if its index is external, in case that is lost or stale."""
         if self.external:
             self.external.note(
                 int(self.writer.value(COMMIT_SEQ) or 0), self.writer.value("layout") or b""
             )
 
     def _check_pages(self, *, all_pages: bool) -> None:
+        """Verifies the root pages, and resumes an unfinished repair of pages. With `all_pages`, verifies every page."""
         check_roots(self.writer, self.index_file)
         with suppress(apsw.FullError):
             for _ in range(_RESTORED_AT_OPENING):
@@ -297,6 +300,7 @@ class DriveDirectory:
             raise
 
     def _commit_again(self, batch: Batch) -> None:
+        """Repeats a commit that did not fit. If it still does not, empties the journal and tries a last time."""
         try:
             self._commit(batch)  # the failed transaction was rolled back as a whole
         except apsw.FullError:
@@ -308,11 +312,14 @@ class DriveDirectory:
             self._commit_again(batch)
 
     def _commit(self, batch: Batch) -> None:
+        """Commits a batch to the journal and the index. If it meets a damaged page, cuts that out and tries again."""
+
         def work() -> None:
             with self._committing:
                 self.journal.commit(batch, self.repair.commit)
 
         def probe(access: PageAccess) -> None:
+            """Writes the batch and rolls it back, so that the repair sees which page it fails on."""
             with self.frozen_log():
                 access.rehearse(batch)
 
@@ -333,6 +340,7 @@ class DriveDirectory:
             return NO_JOURNAL
         stored = journal.stored_bytes
         rewritten = journal.rewritten_bytes
+        # A rewrite, or a rebuild of the index, needs space for one more snapshot, of which `rewritten` exists already.
         if stored:
             return JournalUsage(stored + rewritten, max(0, snapshot - rewritten))
         if rewritten:
@@ -340,7 +348,10 @@ class DriveDirectory:
         return JournalUsage(0, snapshot * 5 // 2)  # it must be able to grow for a while
 
     def rewrite_journal(self, keep_ms: int = 0) -> bool:
-        """See Journal.rewrite_some."""
+        """Writes the next piece of a new journal, and returns whether more remains. See Journal.rewrite_some.
+
+        The new journal is valid only if the index is whole, and loses no page meanwhile.
+        """
         repair = self.repair
         cuts = repair.cuts
         return self.journal.rewrite_some(
@@ -357,7 +368,10 @@ class DriveDirectory:
                 check_totals(self.checkpointer)
 
     def reclaim(self, slack: int) -> bool:
-        """Returns some free pages of the index to the file system. See FreePages.step. Raises apsw.Error or OSError."""
+        """Returns some free pages of the index to the file system, and returns whether more remain.
+
+        Up to `slack` bytes may stay. A damaged free list is repaired if possible. Raises apsw.Error or OSError.
+        """
         with self.frozen_index() as free_list:
             try:
                 return self.free_pages.step(free_list, slack)
@@ -382,7 +396,7 @@ class DriveDirectory:
             yield
 
     def recount(self, start: RowKey, stop: RowKey, cuts: int) -> None:
-        """See IndexRepair."""
+        """Counts the totals of the rows in [start, stop) again, between two commits. See IndexRepair.recount."""
 
         def work() -> None:
             with self._committing:
@@ -465,6 +479,7 @@ class DriveDirectory:
 
 
 def _tidy(root: Path) -> None:
+    """Removes the temporary files of a drive's directory, and makes its other entries private."""
     for path in root.iterdir():
         if path.name in {NEXT_INDEX, NEXT_JOURNAL}:
             path.unlink()  # of an interrupted move or rewrite

@@ -191,7 +191,10 @@ class LocalDrive(IndexedDrive):
         )
 
     def _leave_for_rebuild(self) -> None:
-        """Keeps the loss of a row from being committed while the journal has that row."""
+        """Handles a corrupt row by taking the drive out of service, if its journal can rebuild the index.
+
+        Otherwise the loss of the row could be committed, and would reach the journal, too.
+        """
         if self.directory.journal.is_current:
             self.health.fail(f"{INDEX_DAMAGED}: a row fails its checksum", DiskErrorKind.CHECKSUM)
 
@@ -219,6 +222,7 @@ class LocalDrive(IndexedDrive):
         return self.directory.repair.losses
 
     def _apply_layout(self) -> None:
+        """Also tells the index whether this drive alone is a read quorum, which calls for stricter checks."""
         super()._apply_layout()
         layout = self._acceptor.holdings.layout
         self.directory.repair.is_quorum = layout is not None and Quorum(layout.n).read == 1
@@ -278,11 +282,13 @@ class LocalDrive(IndexedDrive):
         return jobs
 
     async def _follow_commits(self) -> None:
+        """Measures the space and checkpoints the log, and frees space if new rows need that of the journal."""
         await self.tasks.follow_commits()
         if self._space.displaces_journal(0, in_index=True):
             await self._free_space_for(0)
 
     async def _note_index(self) -> None:
+        """Notes the last commit and the layout on the drive, in case its external index is lost or stale."""
         assert self.directory.external is not None
         await self._threads.run(
             partial(self.directory.external.note, self._commits.durable, self.layout.data)
@@ -314,7 +320,7 @@ class LocalDrive(IndexedDrive):
     # -- registers
 
     def submit(self, request: Request, reply: ReplyTo) -> Withdraw | None:
-        """See Drive."""
+        """See Drive. Shards about which FindLacking asks are reconciled first, so that they do not seem to be lost."""
         if isinstance(request, FindLacking):
             for position in self._acceptor.holdings.positions:
                 self._reconciler.advance(request.data, position)
@@ -328,6 +334,7 @@ class LocalDrive(IndexedDrive):
     # -- shards
 
     def _must_free_space(self, size: int) -> bool:
+        """Also returns True if the shard fits only in the space that the journal takes."""
         displaces_journal = self._space.displaces_journal(size, in_index=self._is_in_index(size))
         return (displaces_journal and self.state in STAGING) or super()._must_free_space(size)
 
@@ -389,6 +396,7 @@ class LocalDrive(IndexedDrive):
         )
 
     def _judge_write_error(self, error: OSError) -> DriveError:
+        """Updates the drive's state after a failed write or sync of a file, and returns the error for the writer."""
         if classify_error(error) is ErrorClass.BROKEN:
             self.write_error = self.write_error or f"a write failed: {error}"
         return self.health.handle_write_error(error)
@@ -396,7 +404,11 @@ class LocalDrive(IndexedDrive):
     def note_activity(
         self, gateway: object, reads: int, oldest_seconds: float, bodies: Collection[DataId] = ()
     ) -> None:
-        """Records a gateway's reads of shard files, their bodies, and the age of its oldest call in progress."""
+        """Records a gateway's report on its direct access to the drive's shard files.
+
+        It has made `reads` reads, of these `bodies`, which are then protected from early removal. `oldest_seconds` is
+        the age of its oldest call in progress, or 0. The drive leaves service if that call hangs.
+        """
         self._shards.reads += reads
         for body in bodies:
             self.garbage.reads.note(body)

@@ -48,7 +48,11 @@ class ErrorCounter:
     def add(
         self, root: DriveLocation, kind: DiskErrorKind, place: str, error: Exception | str
     ) -> None:
-        """See DriveHealth.report_error."""
+        """Counts an error of the drive at `root`, or of the disk of its external index, and emits an event for it.
+
+        `place` names what is damaged, and counts only once, however often it is met. An error without a place always
+        counts. The events are limited to ten a minute.
+        """
         now_ms = self._runtime.wall_ms()
         text = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
         external = self._find_external(place or text)

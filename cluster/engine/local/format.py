@@ -219,6 +219,7 @@ def inspect_directory(path: DriveLocation) -> FoundDirectory:
 
 
 def _inspect_url(url: DriveUrl) -> FoundDirectory:
+    """Like `inspect_directory`, for a drive on a server. Errors become part of the result."""
     result = partial(FoundDirectory, path=url)
     try:
         document = find_drive_kind(url).read_format(url)
@@ -306,7 +307,10 @@ def _try_later_operations(fd: int) -> None:
 
 def repair_format_copies(root: DriveLocation, files: FileOps) -> None:
     """Rewrites all copies of format.json if one of them is missing or damaged. Only a directory has copies."""
-    if isinstance(root, DriveUrl) or (form := inspect_directory(root).format) is None:
+    if isinstance(root, DriveUrl):
+        return
+    form = inspect_directory(root).format
+    if form is None:
         return
     data = encode_format(form)
     with suppress(OSError):

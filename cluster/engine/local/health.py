@@ -90,6 +90,7 @@ class DriveHealth:
         self._leave(DriveState.MOVING, "its index is being moved; the drive returns by itself")
 
     def _leave(self, state: DriveState, reason: str) -> None:
+        """Sets the state, fails all pending work, and wakes the task that supervises the drive."""
         self.set_state(state, reason)
         for call in self._when_out:
             call(reason)

@@ -58,8 +58,11 @@ class LocalMedium:
     _journal: JournalScrub
 
     async def check_piece(self, cursor: FileCursor) -> CheckedPiece:
-        """See ScrubMedium."""
-        name, offset = cursor if cursor[0] in _ORDER else (_ORDER[0], 0)
+        """Verifies the next piece of the drive's files other than shards, and reports and repairs its damage."""
+        name, offset = cursor
+        if name not in _ORDER:  # the scan begins
+            name = _ORDER[0]
+            offset = 0
         finding = await self._read(partial(self._examine, name, offset))
         for place, damage in finding.damage.items():
             self._health.report_error(DiskErrorKind.of_read(damage), place, damage)
@@ -69,8 +72,10 @@ class LocalMedium:
             later = _ORDER[_ORDER.index(name) + 1 :]
             next_file = (later[0], 0) if later else None
             return CheckedPiece(finding.size, 0, len(finding.damage), next_file)
-        passed = finding.following - offset if name == INDEX_FILE else 0
-        return CheckedPiece(finding.size, passed, len(finding.damage), (name, finding.following))
+        index_bytes = finding.following - offset if name == INDEX_FILE else 0
+        return CheckedPiece(
+            finding.size, index_bytes, len(finding.damage), (name, finding.following)
+        )
 
     async def locate(self, rows: Sequence[ShardRow]) -> list[int]:
         """See ScrubMedium."""
@@ -83,14 +88,16 @@ class LocalMedium:
         return await self._read(lambda: [row for row in rows if not self._is_intact(row, buffer)])
 
     def _is_intact(self, row: ShardRow, buffer: memoryview) -> bool:
+        """Verifies a whole shard file, without reporting anything. Blocking."""
         try:
-            sum(check_shard(self._directory.root, self._cluster, row, self._files, buffer))
+            for _ in check_shard(self._directory.root, self._cluster, row, self._files, buffer):
+                pass
         except (ShardCorruptError, ShardMissingError, OSError):
             return False
         return True
 
     async def _repair(self, finding: _Finding) -> None:
-        """Leaves a repair to the next scan if it lacks space or permission, which may last for a long time."""
+        """Runs the repair of a finding. If it lacks space or permission, it is left to the next scan."""
         try:
             await self._threads.run(finding.repair, may_take_long=True)
         except (OSError, apsw.Error) as error:
@@ -98,9 +105,11 @@ class LocalMedium:
                 raise
 
     async def _read(self, work: Callable[[], _T]) -> _T:
+        """Runs `work` in a thread with low I/O priority."""
         return await self._threads.run(low_priority()(work), may_take_long=True)
 
     def _examine(self, name: str, offset: int) -> _Finding:
+        """Checks the piece at `offset` of one of the files in _ORDER. Blocking."""
         if name == INDEX_FILE:
             return self._examine_index(offset)
         if name == _TREES:
@@ -115,6 +124,10 @@ class LocalMedium:
             return _Finding()
 
     def _examine_journal(self) -> _Finding:
+        """Checks the next piece of the journal, and at its end that the index has not lost rows.
+
+        The journal's scrub keeps its own position, so the offset in the finding only says that it continues.
+        """
         size, damage = self._journal.step()
         if damage is not None:
             return _Finding(damage={JOURNAL_FILE: damage})
@@ -129,6 +142,7 @@ class LocalMedium:
         return _Finding(damage={name: damage}, repair=partial(small_files.rewrite, name))
 
     def _examine_replaceable_file(self, name: str, offset: int) -> _Finding:
+        """Checks a piece of the log or of the ballast. Either is repaired by replacing it as a whole."""
         directory = self._directory
         with closing(DirectFile(directory.index_root / name, self._files)) as file:
             if (start := file.find_data(offset)) is None:
@@ -144,6 +158,7 @@ class LocalMedium:
         return _Finding(len(piece.data), None, {name: damage}, repair)
 
     def _examine_index(self, offset: int) -> _Finding:
+        """Checks the pages of the next piece of the database file, skipping holes."""
         directory = self._directory
         file = directory.index_file
         if (start := file.find_data(offset)) is None:

@@ -34,6 +34,7 @@ def mark_opened(root: Path, drive: DriveId) -> None:
 
 
 def _read(root: Path) -> bytes | None:
+    """Returns the content of the file, None if it does not exist, or b"" if the disk cannot deliver it."""
     try:
         return (root / OPENED_FILE).read_bytes()
     except FileNotFoundError:

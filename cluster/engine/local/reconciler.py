@@ -27,6 +27,7 @@ from cluster.engine.local.shards.files import (
     FANOUT,
     REPAIR_SUFFIX,
     list_directory,
+    shard_directory_of,
     shard_path,
     verify_unknown_shard,
 )
@@ -99,7 +100,7 @@ class Reconciler:
     def is_ahead(self, shard: ShardKey) -> bool:
         """Returns whether the scan has yet to finish the directory of a shard."""
         data_id, _ = shard
-        return data_id[4] >= self._directory and shard not in self._kept
+        return shard_directory_of(data_id) >= self._directory and shard not in self._kept
 
     async def run(self) -> None:
         """Reconciles the remaining directories and then each file that is abandoned.
@@ -111,9 +112,13 @@ class Reconciler:
             await self._follow_abandoned()
 
     async def _scan_directories(self) -> None:
+        """Reconciles the files of the remaining shard directories, in throttled steps.
+
+        Before each step, it handles the shards that `advance` has asked for.
+        """
         while self._directory < FANOUT:
             files = list_directory(self._root, self._directory)
-            while listed := await self._threads.run(partial(self._list, files)):
+            while listed := await self._threads.run(partial(self._list_next, files)):
                 begun = trio.current_time()
                 wanted = self._wanted
                 self._wanted = set()
@@ -128,6 +133,7 @@ class Reconciler:
                 self._save()
 
     async def _follow_abandoned(self) -> None:
+        """Reconciles each file that a dead gateway leaves, and reviews the kept files in between. It never returns."""
         while True:
             while not self.abandoned:
                 with trio.move_on_after(_KEPT_SECONDS if self._kept else math.inf):
@@ -138,12 +144,14 @@ class Reconciler:
             self.abandoned.discard(shard)
 
     def _save(self) -> None:
+        """Stores the directory at which a restart resumes the scan, early enough to find the kept files again."""
         self._saved_at = trio.current_time()
-        first = min([self._directory, *(data_id[4] for data_id, _ in self._kept)])
+        first = min([self._directory, *(shard_directory_of(data_id) for data_id, _ in self._kept)])
         self._commits.batch.ctl[RECONCILED] = b"%d" % first
         self._commits.schedule()
 
     async def _review_kept(self) -> None:
+        """Removes those of the kept incomplete files that no record can need any more."""
         for shard in list(self._kept):
             if not await self._may_be_needed(shard):
                 self._kept.remove(shard)
@@ -152,6 +160,10 @@ class Reconciler:
                     self._save()
 
     async def _may_be_needed(self, shard: ShardKey) -> bool:
+        """Returns whether a record may need a shard that has no row.
+
+        That is so if it is in the repair queue, or if the drive cannot tell yet which shards it should have.
+        """
         if not self._knows_its_shards():
             return True
         # The query excludes its bound, so the bound is the data id without its last byte.
@@ -159,8 +171,8 @@ class Reconciler:
         queued = await self._rows.read(lambda index: index.missing_shards_after(prefix, 1))
         return any(data_id.startswith(prefix) for data_id, _, _ in queued)
 
-    def _list(self, files: Iterator[File]) -> list[File]:
-        """Ends a directory at a bad sector, and leaves its other files to repair. Blocking."""
+    def _list_next(self, files: Iterator[File]) -> list[File]:
+        """Returns the next files of a directory. A bad sector ends it, and leaves the rest to repair. Blocking."""
         try:
             return _next_files(files)
         except OSError as error:
@@ -169,6 +181,7 @@ class Reconciler:
             return []
 
     async def _reconcile(self, files: Sequence[File]) -> None:
+        """Reconciles those of the files that have no row, or are unfinished repairs."""
         if not files:
             return
         shards = [(data_id, position) for data_id, position, _ in files]
@@ -180,7 +193,11 @@ class Reconciler:
                 await self._reconcile_file((data_id, position), path)
 
     async def _reconcile_file(self, shard: ShardKey, path: Path) -> None:
-        """Excludes stages of the shard meanwhile, because the file of a running repair is incomplete, too."""
+        """Removes the file of an unfinished repair, and judges any other file that still has no row.
+
+        A shard that is being written is skipped. No stage of the shard can begin meanwhile, because its file would be
+        incomplete, too.
+        """
         if shard in self._writing:
             return
         self._writing.add(shard)
@@ -193,6 +210,7 @@ class Reconciler:
             self._writing.discard(shard)
 
     async def _remove_or_restore(self, shard: ShardKey, path: Path) -> None:
+        """Gives a complete file a row. An incomplete one is removed, or kept for now if a record may need it."""
         try:
             verified = await self._threads.run(
                 lambda: verify_unknown_shard(self._root, self._cluster, path, self._files),

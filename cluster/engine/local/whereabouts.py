@@ -45,6 +45,7 @@ def find_move(recorded: Mapping[Path, Whereabouts], present: Mapping[Path, Where
 
 
 def _compare(then: Whereabouts, now: Whereabouts, paths: Collection[str]) -> str:
+    """Returns a sign that one drive was copied or moved, or "". `paths` are the former paths of all drives."""
     if not then.path:
         return "this node is new, and has met only nodes whose drives were copied or moved"
     if now.path not in paths:  # drives may swap their mount points

@@ -50,7 +50,10 @@ class ExternalIndex:
             on_error.pop_all()
 
     def adopt_index(self, *, is_restored: bool) -> None:
-        """Takes note of the file, which may have been rebuilt. A restored one may be older than the noted commit."""
+        """Accepts the present index file as the one to watch, since the opening may have rebuilt it.
+
+        With `is_restored`, it is from a backup, and may lack the commit that the drive has noted.
+        """
         self._identity = self._identify()
         if is_restored:
             self.acknowledged = 0
@@ -81,5 +84,6 @@ class ExternalIndex:
                     raise
 
     def _identify(self) -> tuple[int, int]:
+        """Returns the device and the inode of the index file. Raises OSError."""
         status = (self._place / INDEX_FILE).stat()
         return status.st_dev, status.st_ino

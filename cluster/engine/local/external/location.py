@@ -55,7 +55,7 @@ def find_index(root: Path, directories: Sequence[Path] = ()) -> Path:
     linked = (root / (root / INDEX_FILE).readlink()).parent
     problem = ""
     named = [directory / linked.name for directory in directories]
-    named.sort(key=lambda place: place != linked)
+    named.sort(key=lambda place: place != linked)  # the link's target comes first if it is named
     for place in (*named, linked):
         try:
             (place / INDEX_FILE).stat()
@@ -69,11 +69,12 @@ def find_index(root: Path, directories: Sequence[Path] = ()) -> Path:
 
 def check_owner(root: Path, place: Path) -> None:
     """Raises IndexUnavailableError if a drive was copied without the external index at `place`, or OSError."""
-    if (then := _read_owner(place)) is None:
+    then = _read_owner(place)
+    if then is None:
         return
     now = _observe(root, place)
     if is_copied(then.index, now.index) or _is_snapshot(then.index, now.index):
-        return
+        return  # the index is a copy too, so the original does not use it
     if is_copied(then.drive, now.drive) or _is_snapshot(then.drive, now.drive):
         raise IndexUnavailableError(
             f"{place} belongs to the drive that was at {then.drive.path}, of which this is a copy. Copy the index "
@@ -91,7 +92,8 @@ def is_owner(root: Path, place: Path) -> bool:
 
 def record_owner(root: Path, place: Path) -> None:
     """Notes in `place` to which drive it belongs. Raises OSError."""
-    if (now := _observe(root, place)) != _read_owner(place):
+    now = _observe(root, place)
+    if now != _read_owner(place):
         write_private(place / OWNER_FILE, msgspec.json.encode(now) + b"\n")
 
 
@@ -123,10 +125,12 @@ def switch_index(root: Path, files: FileOps) -> None:
 
 
 def _observe(root: Path, place: Path) -> _Owner:
+    """Returns where the drive at `root` and its index in `place` are now."""
     return _Owner(observe_drive(root.resolve(), ()), observe_drive(place.resolve(), ()))
 
 
 def _read_owner(place: Path) -> _Owner | None:
+    """Returns the content of OWNER_FILE in `place`, or None if it is absent or damaged. Raises OSError."""
     try:
         return _decoder.decode((place / OWNER_FILE).read_bytes())
     except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):

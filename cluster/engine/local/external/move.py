@@ -98,6 +98,7 @@ def remove_unused(root: Path, drive: DriveId, directories: Sequence[Path], used:
 
 
 def _remove(place: Path) -> None:
+    """Deletes the directory of an external index, ignoring errors."""
     with suppress(OSError):
         # The index goes first, because it must not outlast the file that names its owner.
         (place / INDEX_FILE).unlink(missing_ok=True)
@@ -105,14 +106,15 @@ def _remove(place: Path) -> None:
 
 
 def _copy(source: Path, target: Path, files: FileOps, on_progress: Callable[[], None]) -> None:
+    """Copies a file durably and with holes for its pages of zeros, and verifies the copy by reading it back."""
     fd = files.create(target)
-    written = 0
-    read_back = 0
+    written_crc = 0
+    read_crc = 0
     try:
         os.ftruncate(fd, source.stat().st_size)
         for piece in _read(source, files):
             on_progress()
-            written = crc32c.crc32c(piece.data, written)
+            written_crc = crc32c.crc32c(piece.data, written_crc)
             _write_sparsely(fd, piece, files)
             if not piece.stop % _SYNC_BYTES:
                 files.sync_file(fd)
@@ -122,16 +124,18 @@ def _copy(source: Path, target: Path, files: FileOps, on_progress: Callable[[], 
         files.close(fd)
     for piece in _read(target, files):
         on_progress()
-        read_back = crc32c.crc32c(piece.data, read_back)
-    if read_back != written:
+        read_crc = crc32c.crc32c(piece.data, read_crc)
+    if read_crc != written_crc:
         raise OSError(errno.EIO, f"the disk of {target} returns other bytes than were written")
     files.sync_directory(target.parent)
 
 
 def _read(path: Path, files: FileOps) -> Iterator[FilePiece]:
+    """Yields the pieces of a file from the disk, past the page cache. Raises OSError at a bad sector."""
     with closing(DirectFile(path, files)) as file:
         for offset in range(0, path.stat().st_size, PIECE_BYTES):
-            if (piece := file.read(offset)).unreadable:
+            piece = file.read(offset)
+            if piece.unreadable:
                 raise OSError(
                     errno.EIO, f"{path} has a bad sector: run `storectl scrub start --wait` first"
                 )
@@ -139,6 +143,7 @@ def _read(path: Path, files: FileOps) -> Iterator[FilePiece]:
 
 
 def _write_sparsely(fd: int, piece: FilePiece, files: FileOps) -> None:
+    """Writes a piece at its own offset, and leaves out its pages of zeros, which thus become holes."""
     pages = range(0, len(piece.data), PAGE_BYTES)
     for is_hole, run in groupby(pages, lambda offset: piece.data.startswith(_HOLE, offset)):
         if not is_hole:

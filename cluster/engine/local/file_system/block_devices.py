@@ -47,6 +47,7 @@ def is_rotational(path: Path) -> bool:
 
 
 def _descend(entry: Path) -> Path:
+    """Follows a device's directory in /sys down to its disk. It stops at a device that spans several disks."""
     if (entry / "partition").exists():
         return _descend(entry.parent)
     below = {_descend(link.resolve()) for link in entry.glob("slaves/*")}

@@ -24,17 +24,17 @@ _STEP_SECONDS = 0.1
 
 
 @attrs.frozen
-class _Turn:
-    """The lock that the running call on a directory holds, and the lookups in which that call is."""
+class _DirectoryLock:
+    """The lock that the running call on a directory holds, and the name lookups for which that call waits."""
 
     lock: threading.Lock = attrs.Factory(threading.Lock)
     lookups: Pauses = attrs.Factory(Pauses)
 
 
 # Each directory has one call at a time, so that threads do not pile up on a hung disk.
-_turns: dict[DriveLocation, _Turn] = {}
+_locks: dict[DriveLocation, _DirectoryLock] = {}
 
-os.register_at_fork(after_in_child=_turns.clear)  # their holders do not exist in the child
+os.register_at_fork(after_in_child=_locks.clear)  # their holders do not exist in the child
 
 
 @attrs.define
@@ -42,14 +42,14 @@ class _Timeout:
     """The time that is left for some directories. It stands still while the server of one of them is looked up."""
 
     _seconds_left: float
-    _turns: list[_Turn]
+    _locks: list[_DirectoryLock]
 
     def wait_for(self, attempt: Callable[[float], bool]) -> bool:
         """Repeats `attempt`, which may wait for the given seconds, until it succeeds. Returns whether it has."""
         while self._seconds_left > 0:
             began = time.monotonic()  # noqa: TID251 - Trio has no clock for this thread
             has_succeeded = attempt(min(_STEP_SECONDS, self._seconds_left))
-            if not any(turn.lookups.current for turn in self._turns):
+            if not any(guard.lookups.current for guard in self._locks):
                 self._seconds_left -= time.monotonic() - began  # noqa: TID251 - as above
             if has_succeeded:
                 return True
@@ -62,38 +62,40 @@ def call_for_directories(work: Callable[[_L], _T], directories: Iterable[_L]) ->
     The lookup of a server's name does not count towards that time. Errors from `work` propagate. Calls on the same
     directory are serialized, so `work` may safely read and then replace a file there.
     """
-    turns = [(directory, _turns.setdefault(directory, _Turn())) for directory in directories]
-    timeout = _Timeout(DIRECTORY_TIMEOUT_SECONDS, [turn for _, turn in turns])
+    locks = [
+        (directory, _locks.setdefault(directory, _DirectoryLock())) for directory in directories
+    ]
+    timeout = _Timeout(DIRECTORY_TIMEOUT_SECONDS, [guard for _, guard in locks])
     results: dict[_L, Future[_T]] = {}
     busy = []
-    for directory, turn in turns:
-        if turn.lock.acquire(blocking=False):
-            results[directory] = _start_thread(work, directory, turn)
+    for directory, guard in locks:
+        if guard.lock.acquire(blocking=False):
+            results[directory] = _start_thread(work, directory, guard)
         else:
-            busy.append((directory, turn))
-    for directory, turn in busy:
-        if timeout.wait_for(partial(turn.lock.acquire, True)):
-            results[directory] = _start_thread(work, directory, turn)
+            busy.append((directory, guard))
+    for directory, guard in busy:
+        if timeout.wait_for(partial(guard.lock.acquire, True)):
+            results[directory] = _start_thread(work, directory, guard)
     timeout.wait_for(lambda seconds: not wait(results.values(), seconds).not_done)
     return {directory: result.result() for directory, result in results.items() if result.done()}
 
 
-def _start_thread(work: Callable[[_L], _T], directory: _L, turn: _Turn) -> Future[_T]:
-    """Runs `work` in a new thread, which releases the lock of `turn` when it ends."""
+def _start_thread(work: Callable[[_L], _T], directory: _L, guard: _DirectoryLock) -> Future[_T]:
+    """Runs `work` in a new thread, which releases the lock of `guard` when it ends."""
     result: Future[_T] = Future()
 
     def call() -> None:
         try:
-            report_pauses_to(turn.lookups)
+            report_pauses_to(guard.lookups)
             result.set_result(work(directory))
         except Exception as error:  # noqa: BLE001 - the caller gets it
             result.set_exception(error)
         finally:
-            turn.lock.release()
+            guard.lock.release()
 
     try:
         threading.Thread(target=call, name="storectl-directory", daemon=True).start()
     except BaseException:
-        turn.lock.release()
+        guard.lock.release()
         raise
     return result

@@ -171,6 +171,7 @@ class FileOps:
 
 
 def _device_id(device: int) -> int:
+    """Returns 63 bits that identify a device of this machine among those of all machines, or 0 if it cannot."""
     kernel = _kernel_id()
     if not kernel:
         return 0

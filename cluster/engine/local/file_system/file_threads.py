@@ -44,6 +44,7 @@ class FileThreads:
         """
 
         def watched() -> _T:
+            """Runs the work while it is registered for the detection of hung calls."""
             number = self.running.begin("a read, write or sync of a file")
             try:
                 return work()
@@ -51,6 +52,7 @@ class FileThreads:
                 self.running.end(number)
 
         def job() -> _T:
+            """Runs the work while holding a lock, for which `join` can wait."""
             running = threading.Lock()
             with running:
                 self._jobs.add(running)

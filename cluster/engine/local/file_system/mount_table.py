@@ -62,4 +62,5 @@ def find_mount(mounts: Sequence[Mount], resolved: PurePath) -> Mount | None:
 
 
 def _unescape(field: str) -> str:
+    """Decodes the octal escapes by which the mount table writes spaces and other special characters."""
     return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), field)

@@ -48,6 +48,7 @@ def record_origin(root: Path, place: Path) -> None:
 
 
 def _observe(root: Path, place: Path) -> list[bytes]:
+    """Returns what a copy changes: the ctime of the file `opened`, and the inode of the index if that exists."""
     numbers = [(root / OPENED_FILE).stat().st_ctime_ns]
     with suppress(FileNotFoundError):
         numbers.append((place / INDEX_FILE).stat().st_ino)

@@ -46,7 +46,7 @@ def find_former_indexes(root: Path) -> dict[DriveId, Path]:
 
 
 def remove_former_indexes(root: Path) -> None:
-    """Deletes them, as far as the disk allows it."""
+    """Deletes the old indexes of a drive, including external ones, as far as the disks allow it."""
     for drive, place in find_former_indexes(root).items():
         with suppress(OSError):
             _remove_external(root, drive, place)
@@ -54,5 +54,6 @@ def remove_former_indexes(root: Path) -> None:
 
 
 def _remove_external(root: Path, drive: DriveId, place: Path) -> None:
+    """Deletes the external index to which the directory `place` links, if it has such a link."""
     if is_external(place):
         remove_unused(root, drive, [(place / INDEX_FILE).readlink().parent.parent], root)

@@ -93,6 +93,7 @@ class JournalTasks:
 
     @property
     def _needs_rewrite(self) -> bool:
+        """Whether the journal is outdated, may be damaged, or has kept deleted data for too long."""
         journal = self._directory.journal
         return not journal.is_current or journal.is_suspect or journal.is_due
 
@@ -179,14 +180,17 @@ class JournalTasks:
         self._retry_seconds = min(2 * self._retry_seconds, _LAST_RETRY_SECONDS)
 
     async def _collect_garbage(self) -> None:
-        """Keeps the small shards that became due while the node was stopped out of the new journal."""
+        """Removes due garbage for up to ten seconds, so that deleted data stays out of the new journal.
+
+        This matters for the small shards that became due while the node was stopped.
+        """
         deadline = trio.current_time() + _IDLE_SECONDS
         has_more = True
         while has_more and trio.current_time() < deadline:
             has_more = await self._garbage.collect() is not None
 
     async def _rewrite_if_due(self) -> str:
-        """Returns what prevents a rewrite that is due, or ""."""
+        """Rewrites the journal step by step if it needs that or is too long. Returns what prevents it, or ""."""
         directory = self._directory
         journal = directory.journal
         snapshot = await self._threads.run(directory.measure_snapshot, may_take_long=True)
@@ -205,7 +209,7 @@ class JournalTasks:
             begun = trio.current_time()
             durable = self._commits.durable
             async with self._changing:
-                if self._away_until > decided_at:
+                if self._away_until > decided_at:  # it has given way to data meanwhile
                     return _NO_SPACE
                 has_more = await self._threads.run(step, may_take_long=True)
             if journal.is_current and self._commits.durable > durable:
@@ -224,6 +228,7 @@ class JournalTasks:
         self._set_obstacle(f"it cannot be written ({error.strerror})")
 
     def _set_obstacle(self, obstacle: str) -> None:
+        """Records why the journal cannot be written, or "" if it can, and emits an event for a new reason."""
         if obstacle and obstacle != self._obstacle:
             self._emit(JournalNotWritten(str(self._directory.root), obstacle))
         self._obstacle = obstacle

@@ -49,6 +49,10 @@ class StoredLog:
             self.last_commit = self._find_last_commit() if self.unreadable else 0
 
     def _find_last_commit(self) -> int:
+        """Returns the commit number in the last logged page of the control table, or 0 if there is none.
+
+        It searches the committed frames backwards, and parses their pages itself, because the index is not open.
+        """
         for number in range(self.end.committed, 0, -1):
             page = self._read(offset_of_frame(number) - PAGE_BYTES, offset_of_frame(number))
             with suppress(ValueError):  # not a page of a B-tree
@@ -65,6 +69,7 @@ class StoredLog:
 
         An unreadable end counts as such a loss, unless the caller knows that the last commit lies before it.
         """
+        # SQLite's recovery would stop at this offset. The question is whether that is a bad sector.
         start = 0 if self._lacks_header else offset_of_frame(self.end.valid)
         pages = range(start - start % PAGE_BYTES, start + FRAME_BYTES, PAGE_BYTES)
         error = next((self.unreadable[page] for page in pages if page in self.unreadable), None)
@@ -110,7 +115,10 @@ def recover_index(root: Path, vfs: str, files: FileOps, *, last_commit: int | No
 
 
 def _prepare_log(index: Path, files: FileOps, checkpointed: int, last_commit: int | None) -> None:
-    """Raises as `recover_index`, or cuts off an unused part of the log that has bad sectors."""
+    """Raises DamagedIndexError if the log has lost commits, and cuts off an unused end that has bad sectors.
+
+    `checkpointed` is the last commit in the database file. If the whole disk fails, this raises OSError.
+    """
     path = find_log(index) if index.exists() else None
     if path is None:
         return
@@ -118,7 +126,8 @@ def _prepare_log(index: Path, files: FileOps, checkpointed: int, last_commit: in
     if log.unreadable and not can_read(index.parent, files):
         raise log.unreadable[min(log.unreadable)]
     has_last_commit = last_commit is not None and (log.last_commit or checkpointed) >= last_commit
-    if loss := log.describe_loss(has_last_commit=has_last_commit):
+    loss = log.describe_loss(has_last_commit=has_last_commit)
+    if loss:
         raise DamagedIndexError(loss)
     if log.unreadable:
         os.truncate(path, offset_of_frame(log.end.committed))
@@ -151,6 +160,7 @@ def are_frames_intact(fd: int, frames: range, files: FileOps) -> bool:
 def _read_frames(
     read: Callable[[int, int], bytes], header: bytes, frames: range
 ) -> Iterator[LogFrame]:
+    """Yields those of these frames that have the log's salt. `read` returns the bytes between two offsets."""
     for start in frames[::_FRAMES_AT_A_TIME]:
         first = max(start - 1, 0)  # a checksum continues that of the frame before it
         stop = min(start + _FRAMES_AT_A_TIME, frames.stop)

@@ -93,7 +93,11 @@ class IndexRecovery:
                 self._has_bad_body.set()
 
     async def explain_bad_body(self) -> None:
-        """Checks once whether a corrupt body comes from a lost write. Its deletion would free the pages of others."""
+        """Waits for a corrupt body, and then checks once whether two rows claim the same page.
+
+        A lost write can cause that, and deleting the body would then free pages of other rows. The check raises
+        MisplacedPageError, which takes the drive out of service.
+        """
 
         def check() -> None:
             with closing(self._directory.open_check()) as index:
@@ -116,6 +120,7 @@ class IndexRecovery:
         while not repair.detachments and repair.losses.miscounted is None:
             await self._idle.park()
             await self._checkpoint()
+        # `begun` times the last, futile attempt. The longer the disk has struggled, the later the next one comes.
         begun = trio.current_time()
         while table := await self._threads.run(repair.restore, may_take_long=True):
             restored.add(table)
@@ -174,6 +179,7 @@ class IndexRecovery:
                 start = page.next or stop
 
     async def _wait_for_small_shards(self) -> None:
+        """Waits until all shards that are stored in the index are intact, which repair brings about."""
         after = NO_DATA_ID
         check = partial(IndexCheck.check_shards, before=None, limit=_CHECKED_ROWS)
         while self._directory.repair.detachments:
@@ -187,6 +193,8 @@ class IndexRecovery:
                 await trio.sleep(_POLL_SECONDS)
 
     async def _read(self, work: Callable[[IndexCheck], _T]) -> _T:
+        """Runs `work` on a connection of its own in a thread, and then pauses for the throttle."""
+
         def run() -> _T:
             with closing(self._directory.open_check()) as index:
                 return index.run(work)
@@ -197,11 +205,13 @@ class IndexRecovery:
         return result
 
     async def _checkpoint(self) -> None:
+        """Checkpoints the log, which writes the repaired pages to the database file."""
         await self._threads.run(
             partial(self._directory.checkpoint, 0, UNLIMITED), may_take_long=True
         )
 
     async def _recount(self) -> None:
+        """Counts the totals that lost rows have made wrong again, in throttled steps. It stops at a new cut."""
         directory = self._directory
         cuts = directory.repair.cuts
         span = directory.repair.losses.miscounted
@@ -218,5 +228,6 @@ class IndexRecovery:
 
 
 def _pass_rows(start: RowKey, stop: RowKey, index: IndexReads) -> RowKey:
+    """Reads the next rows of a range, and returns the key up to which the next step of a count goes."""
     rows = index.scan(start, stop, _ROWS_AT_A_TIME)
     return rows[-1].row if len(rows) == _ROWS_AT_A_TIME else stop

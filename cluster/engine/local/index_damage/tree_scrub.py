@@ -24,14 +24,14 @@ class IndexTrees:
     def __init__(self, directory: OpenDirectory) -> None:
         self._directory = directory
         self._unreadable: set[int] = set()
-        self._left: list[str] = []  # the trees of this pass, in reverse order
+        self._trees_left: list[str] = []  # the trees of this pass, in reverse order
         self._after: TreeKey = ()
 
     def repair(self, pages: Sequence[int]) -> None:
         """Rewrites these pages from the page cache, or leaves them to the next pass. Raises apsw.Error or OSError."""
         unreadable = self._directory.repair.rewrite(pages)
         self._unreadable.update(unreadable[: _PAGES_KEPT - len(self._unreadable)])
-        self._left = []
+        self._trees_left = []
         self._directory.checkpoint(0, UNLIMITED)
 
     def step(self) -> bool:
@@ -41,15 +41,15 @@ class IndexTrees:
         rest of the scrub, unless it is looking for damaged pages.
         """
         directory = self._directory
-        if not self._left:
-            self._left = [name for name in TREES if self._unreadable or name != "body"]
+        if not self._trees_left:
+            self._trees_left = [name for name in TREES if self._unreadable or name != "body"]
             self._after = ()
         with closing(directory.open_check()) as index:
-            while self._left:
-                work = partial(IndexCheck.read_tree, name=self._left[-1], after=self._after)
+            while self._trees_left:
+                work = partial(IndexCheck.read_tree, name=self._trees_left[-1], after=self._after)
                 before = self._after
                 self._after = index.run(work)
-                if self._left[-1] == "head":
+                if self._trees_left[-1] == "head":
                     start = before[0] if before else FIRST_ROW
                     stop = self._after[0] if self._after else AFTER_ALL
                     directory.repair.correct_totals(start, stop)
@@ -57,7 +57,7 @@ class IndexTrees:
                     self._unreadable -= directory.repair.list_pages_read(work)
                 if self._after:
                     return True
-                self._left.pop()
+                self._trees_left.pop()
             check_roots(index, directory.index_file)
         if self._unreadable:
             directory.repair.rewrite(self._unreadable, are_unused=True)

@@ -37,6 +37,10 @@ def reloaded_from_disk(index: Path, files: FileOps) -> Iterator[None]:
 
 
 def _read_back(index: Path, files: FileOps) -> OSError | None:
+    """Evicts a file from the page cache and reads all of it. Returns the error of a bad sector, or None.
+
+    Any other error is raised, and so is one in the first page.
+    """
     files.evict(index)
     fd = files.open_read(index)
     buffer = bytearray(_READ_BYTES)

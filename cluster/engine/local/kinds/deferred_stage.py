@@ -18,11 +18,13 @@ class DeferredStage:
 
     async def write(self, blocks: Sequence[Blob]) -> None:
         """See Stage."""
-        await (await self._open()).write(blocks)
+        stage = await self._open()
+        await stage.write(blocks)
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
         """See Stage."""
-        await (await self._open()).close(digests, last)
+        stage = await self._open()
+        await stage.close(digests, last)
 
     def abort(self) -> None:
         """See Stage."""
@@ -31,6 +33,7 @@ class DeferredStage:
             self._stage.abort()
 
     async def _open(self) -> Stage:
+        """Returns the real stage, which the first call prepares and opens. Raises DriveError."""
         if self._stage is None:
             await self._prepare()
             if self._is_aborted:

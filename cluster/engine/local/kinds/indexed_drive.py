@@ -210,6 +210,7 @@ class IndexedDrive(ABC):
     # -- what each kind of drive implements
 
     def _has_journal(self) -> bool:
+        """Returns whether the drive keeps a current journal, which only the single drive of a store does."""
         return False
 
     @abstractmethod
@@ -302,6 +303,7 @@ class IndexedDrive(ABC):
         return self.health.reason
 
     def _measure_load(self) -> DriveLoad:
+        """Returns the counters from which the throttle learns how busy the drive is."""
         reads = self._count_reads() + self._registers.small_shards.count
         return DriveLoad(self._commits.durable, reads, self._commits.seconds)
 
@@ -319,6 +321,7 @@ class IndexedDrive(ABC):
             )
 
     def _end_commit(self, on_committed: OnCommitted, batch: Batch, error: str) -> None:
+        """Passes on the outcome of a commit, and keeps the first error even if the drive has left service."""
         self.write_error = self.write_error or error
         self._run_callback(on_committed, batch, error)
 
@@ -406,7 +409,9 @@ class IndexedDrive(ABC):
     def is_readmitted(self) -> bool:
         """Whether a forced recovery has accepted the drive's rollback, so that it serves again once reopened."""
         restart = restart_commits_at(self.layout.data, self.drive_id)
-        return restart > self.storage.durable or (restart > 0 and not self.storage.rollback)
+        is_pending = restart > self.storage.durable  # the next opening jumps to this commit number
+        has_restarted = restart > 0 and not self.storage.rollback
+        return is_pending or has_restarted
 
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """See HostedDrive."""
@@ -441,10 +446,12 @@ class IndexedDrive(ABC):
         return open_now()
 
     def _must_free_space(self, size: int) -> bool:
+        """Returns whether garbage should be removed early before a shard of `size` bytes is admitted."""
         is_tight = self._space.is_tight(size, in_index=self._is_in_index(size))
         return is_tight and self.state in STAGING and self._rows.may_have_garbage
 
     async def _free_space_for(self, size: int) -> None:
+        """Removes garbage early to make space for a shard of `size` bytes. Raises DriveError if the disk fails."""
         try:
             with suppress(DriveError):  # the shard may fit anyway, which its admission decides
                 await self.garbage.free_space_for(size, in_index=self._is_in_index(size))
@@ -452,6 +459,7 @@ class IndexedDrive(ABC):
             raise self.health.handle_write_error(error) from error
 
     def _is_in_index(self, size: int) -> bool:
+        """Returns whether a shard of `size` bytes is stored in the index, rather than in a file."""
         return size <= row_shard_limit(self._acceptor.holdings.layout)
 
     def _admit(
@@ -468,7 +476,7 @@ class IndexedDrive(ABC):
         in_index = self._is_in_index(size_hint)
         if for_repair or in_index or size_hint * header.k <= _RECEIVED_BYTES:
             fits = self._space.reserve(size_hint, in_index=in_index, for_repair=for_repair)
-        else:
+        else:  # the client has only announced most of these bytes, and may never send them
             fits = self._space.reserve_announced(size_hint, bucket_of(header.owner))
         if not fits:
             raise DriveFullError("the object does not fit")
@@ -493,12 +501,12 @@ class IndexedDrive(ABC):
 
     async def status(self) -> DriveStatus:
         """See Drive."""
-        repair = None
+        missing_shards = None
         backlog = Backlog()
         if self.state in ANSWERING:
             with suppress(DriveError):  # the state then says what is wrong
                 await self.check_location()
-                repair, backlog = await self._rows.count_missing_shards(self._unreferenced)
+                missing_shards, backlog = await self._rows.count_missing_shards(self._unreferenced)
                 await self.measure()
                 backlog = replace(backlog, garbage_bytes=await self._rows.estimate_garbage())
         return DriveStatus(
@@ -508,7 +516,7 @@ class IndexedDrive(ABC):
             state=self.state,
             reason=self.reason,
             usage=self._space.usage,
-            missing_shards=repair,
+            missing_shards=missing_shards,
             holds_hints=backlog.hints > 0,
             backlog=backlog,
             lost_ranges=self.lost_rows.first_ranges,
@@ -570,6 +578,7 @@ class IndexedDrive(ABC):
         await self._closed.wait()
 
     def _join_threads(self, *, checkpoint: bool) -> None:
+        """Waits for all threads of the drive, and then closes and unlocks its storage. It blocks, and may hang."""
         # A hung commit may still complete and overwrite later writes, so the lock is held until it has returned.
         self._writer.join()
         self._reader.join()

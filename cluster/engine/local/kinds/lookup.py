@@ -57,6 +57,7 @@ def find_drive_kind(url: DriveUrl) -> DriveKind:
 
 @functools.cache
 def _load(scheme: str) -> DriveKind:
+    """Imports and instantiates the kind of drive for a URL scheme, once per process. Raises ConfigError."""
     installed = entry_points(group=_ENTRY_POINT_GROUP)
     if scheme not in installed.names:
         known = ", ".join(f"{name}://" for name in sorted(installed.names)) or "none"

@@ -59,6 +59,7 @@ class DirectFile:
         data = self._try_read(start, length)
         if not isinstance(data, OSError):
             return FilePiece(start, data, {})
+        # The read has failed somewhere, so the pages are read one by one to find out where.
         pages = []
         unreadable = {}
         for offset in range(start, min(start + length, os.fstat(self._direct).st_size), PAGE_BYTES):
@@ -89,6 +90,7 @@ class DirectFile:
             os.posix_fadvise(self._cached, piece, _ADVISED_BYTES, os.POSIX_FADV_WILLNEED)
 
     def _try_read(self, start: int, length: int) -> bytes | OSError:
+        """Reads with direct I/O. An error of the disk is returned, and any other error is raised."""
         aligned = make_direct_buffer(length)
         try:
             return bytes(aligned[: self._files.read(self._direct, [aligned], start)])

@@ -30,15 +30,17 @@ def find_bad_pages(
 
 
 def _find_wrong_pages(file: DirectFile, piece: FilePiece) -> dict[int, str]:
+    """Returns what is wrong with the readable pages of a piece, by their offsets in the file."""
     wrong = {
         piece.start + mismatch: "it fails its checksum" for mismatch in find_mismatches(piece.data)
     }
     # Zeros have a valid checksum, and are right for a free page. Only the cache can show that they are not.
-    data_from = 0
+    data_from = 0  # the pages before this offset are known to be holes
     for offset in range(piece.start, piece.stop, PAGE_BYTES):
         is_zero = piece.data.startswith(_ZEROS, offset - piece.start)
         if is_zero and offset >= data_from and offset not in piece.unreadable:
-            if (next_data := file.find_data(offset)) is None:
+            next_data = file.find_data(offset)
+            if next_data is None:
                 break
             data_from = next_data
             if next_data == offset and file.read_cached(offset, PAGE_BYTES) != _ZEROS:

@@ -76,13 +76,16 @@ class SmallFiles:
         return damage
 
     def check(self, name: str) -> Damage | None:
-        """Returns what is wrong with a file on the disk. Raises OSError, also if the file does not exist."""
+        """Returns what is wrong with a file on the disk, or None. Raises OSError, also if the file does not exist.
+
+        A copy of format.json has a checksum. Any other file is compared with its remembered or cached content.
+        """
         path = self._root / name
         version = _version(path.stat())
         with closing(DirectFile(path, self._files)) as file:
             piece = file.read(0)
-            known, content = self._known.get(name, (None, None))
-            if known != version or content is None:
+            known_version, content = self._known.get(name, (None, None))
+            if known_version != version or content is None:
                 content = file.read_cached(0, PIECE_BYTES)
         if _version(path.stat()) != version:
             return None  # it has just been written
@@ -111,10 +114,12 @@ class SmallFiles:
 
 
 def _version(status: os.stat_result) -> _Version:
+    """Returns values that change whenever a file is written or replaced."""
     return status.st_ino, status.st_mtime_ns, status.st_size
 
 
 def _is_valid(name: str, data: bytes) -> bool:
+    """Returns whether `data` can be parsed as the content of the small file `name`."""
     if name == OPENED_FILE:
         return is_mark(data)
     try:

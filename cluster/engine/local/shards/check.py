@@ -54,17 +54,21 @@ def check_shard(
 
 
 def _check(pieces: "_Pieces", cluster: ClusterId, row: ShardRow) -> Iterator[int]:
+    """Verifies the header, each block, the owner and the footer of a file, in this order. Raises ShardFormatError.
+
+    After about each piece, it yields the number of bytes that were read since the last time.
+    """
     head = bytes(pieces.read(0, SHARD_HEADER_BYTES))
     header = replace(unpack_header(head), owner=row.owner)
     if (header.data_id, header.position) != (row.data_id, row.position):
         raise ShardFormatError("it is another shard")
     check_header(head, header, cluster)
     blocks = -(-row.payload_bytes // header.block)
-    counted = 0
+    reported_bytes = 0
     for number in range(blocks):
-        if pieces.bytes_read - counted >= _PIECE_BYTES:
-            yield pieces.bytes_read - counted
-            counted = pieces.bytes_read
+        if pieces.bytes_read - reported_bytes >= _PIECE_BYTES:
+            yield pieces.bytes_read - reported_bytes
+            reported_bytes = pieces.bytes_read
         length = min(header.block, row.payload_bytes - number * header.block)
         start = block_offset(number, header.block)
         data = pieces.read(start, start + length + CRC_BYTES)
@@ -80,7 +84,7 @@ def _check(pieces: "_Pieces", cluster: ClusterId, row: ShardRow) -> Iterator[int
     footer = unpack_footer(bytes(pieces.read(footer_at, stop)), row.data_id)
     if owner != row.owner or footer.payload_bytes != row.payload_bytes:
         raise ShardFormatError("its footer contradicts its row")
-    yield pieces.bytes_read - counted
+    yield pieces.bytes_read - reported_bytes
 
 
 class _Pieces:

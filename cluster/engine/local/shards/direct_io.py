@@ -55,6 +55,7 @@ class WholePages:
         return sum(map(len, buffers))
 
     def _write(self, pages: memoryview) -> None:
+        """Writes whole pages from an aligned buffer, through the page cache if direct I/O turns out not to work."""
         try:
             self._offset += self._files.append(self._fd, self._offset, [pages])
         except OSError as error:

@@ -48,6 +48,11 @@ SET_ASIDE = "damaged"  # the directory of the files that no node reads any more
 _BLOCKS_AT_A_TIME = 16  # blocks per read when verifying a whole file
 
 
+def shard_directory_of(data_id: DataId) -> int:
+    """Returns the number of the fan-out directory that has the shards of a body, as in `shard_path`."""
+    return data_id[4]
+
+
 def shard_path(root: Path, data_id: DataId, position: int) -> Path:
     """Returns the path of a shard's file. It is derived from the data id and never from the object key."""
     return root / f"shards/{data_id[4]:02x}/{data_id.hex()}.{position}"
@@ -107,7 +112,7 @@ class ShardWriter:
         is_slow: bool = False,
         in_group: bool = False,
     ) -> None:
-        """See GroupSync.is_slow, and GroupSync.is_wanted for `in_group`."""
+        """`is_slow` says that the drive is as slow as a hard disk, and `in_group` that a GroupSync syncs the file."""
         self._root = root
         self._files = files
         self._is_slow = is_slow
@@ -128,7 +133,10 @@ class ShardWriter:
 
     @property
     def needs_group(self) -> bool:
-        """Whether `finish` leaves the syncs to a GroupSync. A replacement has to be renamed between its two."""
+        """Whether `finish` leaves the syncs to a GroupSync.
+
+        A replacement never does, because it is renamed between the sync of the file and that of its directory.
+        """
         return self._in_group and self._path == self._final_path and not self.has_replaced
 
     @property
@@ -300,9 +308,13 @@ def read_direct(
     buffer: memoryview,
     files: FileOps,
 ) -> list[memoryview]:
-    """Implements LocalShard.read_uncached. Raises ShardCorruptError or OSError."""
+    """Reads blocks with direct I/O, verifies them, and returns them as slices of `buffer`.
+
+    The buffer must be page-aligned, and have the size from `direct_io_buffer_size`. Raises ShardCorruptError or
+    OSError.
+    """
     path = shard_path(root, header.data_id, header.position)
-    page, before = divmod(block_offset(first, header.block), DISK_PAGE)
+    page, offset_in_page = divmod(block_offset(first, header.block), DISK_PAGE)
     fd = files.open_direct(path)
     try:
         got = files.read(fd, [buffer], page * DISK_PAGE)
@@ -310,7 +322,7 @@ def read_direct(
         files.close(fd)
     blocks = []
     crcs = []
-    offset = before
+    offset = offset_in_page
     for length in lengths:
         crc_offset = offset + length
         blocks.append(buffer[offset:crc_offset])
@@ -443,6 +455,12 @@ def read_shard_identity(path: Path, cluster: ClusterId, files: FileOps) -> tuple
 def _read_identity(
     fd: int, size: int, cluster: ClusterId, files: FileOps
 ) -> tuple[ShardHeader, int]:
+    """Does the work of `read_shard_identity` on an open file of `size` bytes.
+
+    A file consists of the header, the blocks with their CRCs, the owner's key, and the footer. The trailer at its very
+    end gives the length of the footer, and the footer that of the blocks, which locates the owner.
+    """
+
     def read(start: int, stop: int) -> bytes:
         data = bytearray(max(0, stop - start))
         _fill(fd, [data], start, files)

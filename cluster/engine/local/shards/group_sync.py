@@ -137,6 +137,7 @@ class GroupSync:
             waiting.clear()
 
     async def _run_group(self, group: Sequence[_Member]) -> None:
+        """Syncs a group in a thread, and then wakes its writers, each with its own error, if any."""
         try:
             await self._threads.run(partial(self._sync_group, group))
         except DriveError as error:
@@ -146,6 +147,7 @@ class GroupSync:
             member.done.set()
 
     def _sync_group(self, group: Sequence[_Member]) -> None:
+        """Syncs each file of a group, and each of their directories once, all at the same time. Blocking."""
         by_directory: dict[Path, list[_Member]] = {}
         for member in group:
             by_directory.setdefault(member.directory, []).append(member)
@@ -162,6 +164,7 @@ class GroupSync:
             _call_together(calls)
 
     def _note_group(self, group: Sequence[_Member]) -> None:
+        """Updates the meters, and judges the drive's speed by the median time of the group's syncs."""
         times = sorted(member.seconds for member in group if member.seconds is not None)
         if times:
             self.note_sync(times[len(times) // 2])

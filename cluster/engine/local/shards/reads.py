@@ -56,7 +56,7 @@ class ShardReads:
         lengths: Sequence[int],
         into: Sequence[memoryview] | None,
     ) -> Sequence[memoryview]:
-        """See Drive."""
+        """See Drive. A shard that is small enough is first looked for in the index."""
         self.reads += 1
         if is_row_shard(first, lengths):
             stored = await self._find_row_shard(header)
@@ -84,11 +84,12 @@ class ShardReads:
         return footer.digests
 
     async def stat(self, data_id: DataId, position: int) -> int | None:
-        """See Drive.stat_shard."""
+        """Returns the payload size of a shard that has a row and is present, or else None. Raises DriveError."""
         row = await self._rows.find(data_id, position)
         if row is None:
             return None
-        if (rowid := row.body) is None:
+        rowid = row.body
+        if rowid is None:
             is_here = await self.has_file(data_id, position)
         else:  # no part of a corrupt one is usable
             is_here = await self._rows.read(lambda index: index.body(rowid)) is not None
@@ -137,10 +138,12 @@ class ShardReads:
         return row, data
 
     def _report_corrupt(self, header: ShardHeader | ShardRow, reason: str) -> ShardCorruptError:
+        """Queues a shard for repair, and returns the error for the caller to raise."""
         self._rows.queue_repair(header, reason)
         return ShardCorruptError(reason)
 
     def _count_error(self, header: ShardHeader | ShardRow, error: Exception) -> None:
+        """Counts a failed or corrupt read of a shard's file among the errors of the disk."""
         path = shard_path(self._root, header.data_id, header.position).relative_to(self._root)
         text = error if isinstance(error, OSError) else str(error).removeprefix(f"{path.name}: ")
         self._health.report_error(DiskErrorKind.of_read(error), str(path), text)
@@ -179,6 +182,7 @@ class ShardReads:
             self._count_error(header, error)
             self._bad_shards.add((header.data_id, header.position))
             if len(self._bad_shards) >= self._bad_shards_allowed:
+                # Errors in several files may be bad sectors, or a disk that has failed as a whole.
                 self._bad_shards.clear()
                 if not await self._threads.run(lambda: can_read(self._root, self._files)):
                     self._health.fail(f"reads fail: {error}")

@@ -80,9 +80,9 @@ class LocalStage:
 
     async def write(self, blocks: Sequence[Blob]) -> None:
         """See Stage."""
-        left = self._buffer(blocks, is_last=False)
-        if left:
-            await self._run_file_work(lambda: self._open_writer().write(left))
+        for_file = self._buffer(blocks, is_last=False)
+        if for_file:
+            await self._run_file_work(lambda: self._open_writer().write(for_file))
 
     def _buffer(self, blocks: Sequence[Blob], *, is_last: bool) -> Sequence[Blob]:
         """Buffers blocks while the shard is small, and returns those that must be written to the file now."""
@@ -98,6 +98,7 @@ class LocalStage:
         return blocks
 
     def _open_writer(self) -> ShardWriter:
+        """Returns the writer of the shard's file, which the first call creates. It runs in a worker thread."""
         if self._writer is None:
             self._writer = ShardWriter(
                 self._root,
@@ -134,6 +135,7 @@ class LocalStage:
             raise DriveError("the stage was aborted")
 
     async def _sync_in_group(self, writer: ShardWriter) -> None:
+        """Waits until the file is durable with its group. Raises DriveError, also after an abort."""
         try:
             await self._syncs.sync(self, writer.directory)
         except (trio.Cancelled, DriveError):
@@ -163,12 +165,14 @@ class LocalStage:
             self._remove_file()
 
     def _remove_file(self) -> None:
+        """Has the file removed in the background, if there may be one, and then releases the shard."""
         if self._has_file:
             self._discard_later(self._discard)
         else:
             self._release()
 
     def _discard(self) -> None:
+        """Removes the file once no thread is writing to it, and releases the shard. It runs in a worker thread."""
         with self._lock:
             if self._writer is not None:
                 self._writer.discard()
@@ -186,8 +190,9 @@ class LocalStage:
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
         """See Stage. Outside a group, a shard of one piece is written and synced in a single thread call."""
         header = self._header
-        left = self._buffer(last, is_last=True)
-        if not self._has_file and not left:
+        for_file = self._buffer(last, is_last=True)
+        if not self._has_file and not for_file:
+            # The whole shard is buffered, and goes into the index.
             body = b"".join(self._buffered)
             if self._reserve_log is not None and not self._reserve_log(len(body)):
                 self.abort()
@@ -201,7 +206,7 @@ class LocalStage:
             )
             await self._commit(row, body)
             return
-        await self._run_file_work(lambda: self._open_writer().finish(digests, left))
+        await self._run_file_work(lambda: self._open_writer().finish(digests, for_file))
         assert self._writer is not None
         if self._writer.needs_group:
             await self._sync_in_group(self._writer)
@@ -216,6 +221,7 @@ class LocalStage:
         if not self._awaits_record and not self._writer.has_replaced:
             await self._commit(row, None)
             return
+        # The file is durable, so its row can join the next commit, which is usually that of the record.
         # A cancellation does not withdraw a replacement, because the earlier file is gone.
         self._is_over = True
         self._rows.add_deferred(row)
@@ -224,6 +230,7 @@ class LocalStage:
             await self._rows.commit_deferred()
 
     async def _commit(self, row: ShardRow, body: bytes | None) -> None:
+        """Durably adds the shard's row, with `body` as the data of a small shard, and ends the stage."""
         try:
             await self._rows.add(row, body, self._remove_file)
             if body is not None and len(body) > ROW_SHARD_BYTES:

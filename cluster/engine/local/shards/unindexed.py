@@ -49,6 +49,11 @@ class UnindexedShards:
         )
 
     async def _read(self, read: Callable[[], _T]) -> _T:
+        """Runs `read` in a thread, after checking that the directory still holds the drive. Raises DriveError.
+
+        That is a ShardCorruptError for a bad sector, but never a ShardMissingError.
+        """
+
         def work() -> _T:
             self._check_directory()
             return read()

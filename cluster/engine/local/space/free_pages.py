@@ -73,7 +73,7 @@ class FreePages:
         page = self._resume()
         trunks = 0
         holes = 0
-        if not page:
+        if not page:  # a new pass begins at the head of the list
             page = find_first_trunk(self._read(1))
             self._returned = 0
             self._trunks = 0
@@ -96,6 +96,7 @@ class FreePages:
                 self._cursor = _Cursor(page, content)
                 return True
             page = trunk.following
+        # If a whole pass has returned nothing, the rest only looks reclaimable, and must not start another one.
         was_futile = not page and self._wanted > 0 and self._returned <= 0
         if was_futile and self.is_supported:
             self.residue += self._wanted + slack
@@ -121,6 +122,7 @@ class FreePages:
         return bytes(buffer[:count])
 
     def _punch(self, offset: int, length: int) -> None:
+        """Frees the blocks of a range of the file, or clears `is_supported` if the file system cannot do that."""
         try:
             self._files.punch_hole(self._fd, offset, length)
         except OSError as error:

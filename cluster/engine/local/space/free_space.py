@@ -100,14 +100,17 @@ class FreeSpace:
 
     @property
     def _log_bytes(self) -> int:
+        """The bytes that were granted for the log, and that the last measurement has not seen."""
         return self.logged_bytes - self._measured_log_bytes
 
     @property
     def _free_for_data(self) -> int:
+        """The free bytes at the last measurement, including the journal's files, which give way to data."""
         return self.usage.free + self._journal.stored if self.usage else 0
 
     @property
     def _free_beside_journal(self) -> int:
+        """The free bytes at the last measurement, less those that an existing journal needs for its next rewrite."""
         kept = self._journal.wanted if self._journal.stored else 0
         return self.usage.free - kept if self.usage else 0
 
@@ -115,7 +118,7 @@ class FreeSpace:
         """Reserves `size` bytes for a stage, and returns False if they are not available.
 
         A repair (`for_repair`) may use three quarters of the reserve. Records may have used half of the reserve on the
-        other drives of a full set, and a replacement drive must hold as much as they do.
+        other drives of a full store, and a replacement drive must hold as much as they do.
         """
         if in_index and self.of_index is not self:
             return self.of_index.reserve(size, in_index=True, for_repair=for_repair)
@@ -147,6 +150,7 @@ class FreeSpace:
         if for_repair:
             kept //= 4
         else:
+            # The log may use half of the reserve. What it needs beyond that must stay free, too.
             kept = max(kept, kept // 2 + self._log_bytes)
         return self._reserved_bytes + size <= free - kept
 
@@ -205,6 +209,7 @@ class FreeSpace:
             free = self._free_for_data
             # The reservations of stages that were opened before the last measurement have been cleared.
             growth = max(self._reserved_bytes, log) - self._spare_bytes
+            # The data takes its space twice for a while: in the log, and as growth of the database.
             if log > free or log + growth > free - self.reserve_of(self.usage.total) // 2:
                 return False
         self.logged_bytes += size
@@ -223,6 +228,7 @@ class FreeSpace:
         return other if other in FULL else own
 
     def _decide_own_state(self, state: DriveState) -> DriveState:
+        """Like `decide_state`, but for this file system alone, without that of an external index."""
         if self.usage is None or (state is not DriveState.ACTIVE and state not in FULL):
             return state
         free = self._free_for_data + self._spare_bytes
@@ -261,4 +267,5 @@ class FreeSpace:
 
 
 def _is_below(free: int, reserve: int, *, was_full: bool) -> bool:
+    """Returns whether `free` counts as too little. A drive that `was_full` needs more than 1.5 times the reserve."""
     return free < reserve or (was_full and reserve > 0 and free <= reserve * 3 // 2)

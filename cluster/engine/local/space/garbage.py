@@ -92,11 +92,13 @@ class GarbageCollector:
 
     @property
     def _is_paused_for_copy(self) -> bool:
+        """Whether background work is paused on a drive that an operator may be copying as a backup."""
         return self._throttle.switch.is_paused and self._may_be_copied()
 
     async def free_space_for(self, size: int, *, in_index: bool) -> None:
         """Removes garbage that nobody reads until a shard of `size` bytes fits (ADR 119). Raises as `run`."""
         is_needed = partial(self._space.is_tight, size, in_index=in_index)
+        # Young garbage may have readers that are not known yet, so it is removed last.
         for age_ms in _YOUNG_MS, 0:
             await self._remove_unread(is_needed, age_ms)
 
@@ -117,10 +119,11 @@ class GarbageCollector:
                 unread = [
                     body for group in groups.values() if not self._is_read(group) for body in group
                 ]
-                if batch := unread[: self._settings.collect_batch]:
+                batch = unread[: self._settings.collect_batch]
+                if batch:
                     await self._remove_now(batch)
                     await self._measure()
-                if batch == unread:
+                if batch == unread:  # the rest of this page is being read
                     after_ms = max(groups)
 
     def _is_read(self, bodies: Sequence[DataId]) -> bool:
@@ -140,35 +143,42 @@ class GarbageCollector:
         return self._limited.has_excess or await self._rows.has_garbage(self._limited_until_ms)
 
     def pass_over_new(self, read_at: float) -> None:
-        """See LimitedCollector."""
+        """Leaves all garbage so far its grace period, because there were no quotas at the Trio time `read_at`."""
         self._limited = LimitedGarbage(self._settings.read_grace_ms)
         self._limited_until_ms = self._rows.now_ms() + self._due_within_ms(read_at)
 
     async def limit_new(
         self, read_at: float, find_limit: Callable[[BucketId], GarbageLimit | None]
     ) -> bool:
-        """See LimitedCollector."""
+        """Counts the new garbage towards its quotas, removes what exceeds them, and returns whether it removed any.
+
+        `find_limit` must know all buckets that existed at the Trio time `read_at`. Garbage that was still young then is
+        left for a later call. Raises DriveError.
+        """
         self._limited.forget_due(self._rows.now_ms())
         has_removed = False
         while True:
             due_within_ms = self._due_within_ms(read_at)
             page = await self._rows.list_garbage(due_within_ms, self._limited_until_ms)
             for group in await self._group_by_key(page):
-                if (limit := find_limit(group.bucket)) is not None:
+                limit = find_limit(group.bucket)
+                if limit is not None:
                     self._limited.add(group, limit)
             self._limited_until_ms = max(page, default=self._limited_until_ms)
-            if excess := self._limited.take_removable(self._is_read):
+            excess = self._limited.take_removable(self._is_read)
+            if excess:
                 await self._remove_excess(excess)
                 has_removed = True
             if not page:
                 return has_removed
 
     def _due_within_ms(self, read_at: float) -> int:
-        """Returns how soon the garbage is due that was no longer young at a Trio time."""
+        """Returns the time from now within which all garbage is due that was at least _YOUNG_MS old at `read_at`."""
         elapsed_ms = int(1000 * (trio.current_time() - read_at))
         return self._settings.read_grace_ms - _YOUNG_MS - elapsed_ms
 
     async def _group_by_key(self, page: Mapping[int, Sequence[DataId]]) -> list[GarbageGroup]:
+        """Groups a page of garbage by due time and key, and adds up the sizes of each group's shards on this drive."""
         due_times = {body: due_ms for due_ms, bodies in page.items() for body in bodies}
         by_key: dict[tuple[int, RowKey], list[ShardRow]] = {}
         for shard in await self._rows.find_shards(list(due_times)):
@@ -214,6 +224,7 @@ class GarbageCollector:
             await self._collect_due()
 
     async def _collect_due(self) -> None:
+        """Takes a step of the search for unreferenced shards, and removes all due garbage in throttled batches."""
         await self._rows.search_unreferenced()
         begun = trio.current_time()
         while (late := await self.collect()) is not None:

@@ -71,10 +71,12 @@ class JournalEvidence:
             is_old_backup = index.is_copied and index.is_clean and not index.journaled
             if self.lead > 0 or is_old_backup:
                 return True
-        if self.lead > 0 and not (index.is_copied or index.damage):
+        is_index_trusted = not (index.is_copied or index.damage)
+        if self.lead > 0 and is_index_trusted:
             return True
-        known = max(index.commit, self.acknowledged)
-        return not self.is_live_copy and known > self.end.entry.commit
+        # In a live copy, the index and the state directory may simply have been copied later than the journal.
+        last_known_commit = max(index.commit, self.acknowledged)
+        return not self.is_live_copy and last_known_commit > self.end.entry.commit
 
     @property
     def may_follow_power_failure(self) -> bool:
@@ -96,18 +98,19 @@ class JournalEvidence:
         index = self.index
         last = self.end.entry
         if index.exists and self.is_outdated:
-            return ""
+            return ""  # a rebuild would lose acknowledged commits
         if index.exists and self.is_live_copy:
             return COPIED
         if index.damage:
             return index.damage
-        # A crash may come between the two writes of one commit.
+        # A commit is written first to the journal and then to the index, so a crash may leave the index one behind.
         is_numbered = isinstance(last, JournalCommit) and any(
             COMMIT_SEQ in change for change in last.changes
         )
         tolerated_lag = 1 if is_numbered else 0
         if -self.lead > tolerated_lag:
             return f"it has lost its last {-self.lead} commits"
+        # At a clean stop, the journal has recorded the mtime of the index.
         closed_ns = last.index_mtime_ns if isinstance(last, JournalMark) else 0
         is_changed = closed_ns and index.mtime_ns not in {0, closed_ns}
         return "another program has written it" if is_changed else ""

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import attrs
 
-from cluster.base.ids import ClusterId, RowKey, data_id_hlc
+from cluster.base.ids import ClusterId, DataId, RowKey, data_id_hlc
 from cluster.engine.index.rows import HeadRow, unpack_bodies
 from cluster.engine.index.sqlite import Index
 from cluster.engine.local.file_system.file_ops import FileOps
@@ -36,15 +36,14 @@ class CopiedShards:
     def find_without_data(
         self, start: RowKey
     ) -> tuple[list[tuple[HeadRow, Version]], RowKey | None]:
-        """Returns the versions in some rows from `start` on whose data the copy lacks, and where to go on."""
+        """Returns the versions in the next rows whose data the copy lacks, and the start of the next page, or None."""
         heads = self._index.checked_heads(start, None, _ROWS_AT_A_TIME)
-        lacking = [
-            (head, version)
-            for _, head in heads
-            if head
-            for version in decode_state(head.state).versions
-            if self.lacks_data(head, version)
-        ]
+        lacking = []
+        for _, head in heads:
+            if head is None:
+                continue
+            versions = decode_state(head.state).versions
+            lacking += [(head, version) for version in versions if self.lacks_data(head, version)]
         following = RowKey(heads[-1][0] + b"\0") if len(heads) == _ROWS_AT_A_TIME else None
         return lacking, following
 
@@ -60,7 +59,7 @@ class CopiedShards:
         return version.tiered is None and any(map(self.lacks, self.list_parts(head, version)))
 
     def lacks(self, part: Part) -> bool:
-        """Returns whether the copy lacks the data of a part."""
+        """Returns whether the copy lacks the data of a part, or that of the shared body to which it refers."""
         if part.shared is not None:
             head = self._index.heads([part.shared.row]).get(part.shared.row)
             body = decode_state(head.state).live if head else None
@@ -68,7 +67,7 @@ class CopiedShards:
         row = self._index.shard(part.data_id, 0)
         is_in_index = row is not None and row.body is not None
         if part.k + part.m != 1 or not part.size or is_in_index:
-            return False
+            return False  # only a whole, non-empty part outside the index needs a file
         path = shard_path(self._root, part.data_id, 0)
         if row is not None:
             # A file of the right size is not read, and stays if it is corrupt.
@@ -79,20 +78,27 @@ class CopiedShards:
         return is_incomplete(path, self._cluster, self._files)
 
     def set_aside_newer(self, as_of_ms: int) -> int:
-        """Moves the files that may be of objects after the index to `damaged`, and returns their number.
+        """Moves the files that may be of objects written after the index to `damaged`, and returns their number.
 
-        They would otherwise be collected as garbage.
+        `as_of_ms` is the time of the state that the index has. The files would otherwise be collected as garbage.
         """
         count = 0
         for number in range(FANOUT):
             newer = [
                 (data_id, position)
                 for data_id, position, path in list_directory(self._root, number)
-                if data_id_hlc(data_id) > as_of_ms - MAX_PUT_MS
-                and self._index.shard(data_id, position) is None
-                and not is_incomplete(path, self._cluster, self._files)
-                and not self._index.connection.execute(_IS_AWAITED, (data_id,)).get
+                if self._may_be_newer(data_id, position, path, as_of_ms)
             ]
             set_aside(self._root, newer, self._files)
             count += len(newer)
         return count
+
+    def _may_be_newer(self, data_id: DataId, position: int, path: Path, as_of_ms: int) -> bool:
+        """Returns whether a file is complete, unknown to the index, and young enough for a later record to use it."""
+        if data_id_hlc(data_id) <= as_of_ms - MAX_PUT_MS:
+            return False
+        if self._index.shard(data_id, position) is not None:
+            return False
+        if is_incomplete(path, self._cluster, self._files):
+            return False
+        return not self._index.connection.execute(_IS_AWAITED, (data_id,)).get

@@ -119,6 +119,7 @@ class JournalReader:
         while frame := self.read_frame(offset):
             yield frame
             _, offset = frame
+        # Every frame begins with the salt. If that occurs again, the bad frame was not the last one.
         for start in range(offset + 1, self.size, _SEARCH_BYTES):
             if self.salt in self._read(start, _SEARCH_BYTES + JOURNAL_SALT_BYTES):
                 raise DamagedJournalError(f"it fails its checksum at byte {offset}")
@@ -141,7 +142,10 @@ class JournalReader:
         return None
 
     def find_end(self, drive: DriveId) -> JournalEnd | None:
-        """Returns the end, or None if the file is no journal of this drive. It reads backwards up to that entry."""
+        """Returns the last intact commit or mark, or None if the file is no journal of this drive.
+
+        It searches backwards for the salt with which every frame begins, so it does not read the whole file.
+        """
         first = self.read_frame(0)
         if first is None or first[0] != JournalStart(JOURNAL_VERSION, drive):
             return None
@@ -158,6 +162,7 @@ class JournalReader:
         return None
 
     def _read(self, offset: int, length: int) -> bytearray:
+        """Returns a range of the file, through the read-ahead buffer if it is shorter than that."""
         if length >= self._read_ahead:
             return self._read_file(offset, length)
         if not 0 <= offset - self._buffer_offset <= len(self._buffer) - length:
@@ -167,6 +172,7 @@ class JournalReader:
         return self._buffer[start : start + length]
 
     def _read_file(self, offset: int, length: int) -> bytearray:
+        """Reads a range, which is cut at the end of the file. Raises OSError if it has a bad sector."""
         data = bytearray(min(length, self.size - offset))
         count = self._files.read(self._fd, [data], offset)
         if count < len(data):

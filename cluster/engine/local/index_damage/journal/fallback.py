@@ -107,19 +107,23 @@ class VersionFallback:
                 continue
             # A file in the copy shows that its version is recent. The index has no such evidence.
             is_recent = has_files(version) or time_ms > since_ms
-            known = best[row]
+            by_successor = best[row]
             ballot = version.version_ballot.pack()
             if is_recent and not any(map(self._shards.lacks, former.parts)):
-                known[former.successor] = former
-            elif ballot in known:
-                known[former.successor] = known[ballot]
+                by_successor[former.successor] = former
+            elif ballot in by_successor:
+                # This version cannot be brought back, so its successor inherits its own best predecessor.
+                by_successor[former.successor] = by_successor[ballot]
             if version.version_id is None:  # it has been replaced, and cannot become current again
-                known.pop(ballot, None)
-        for row, known in best.items():
-            if head := self._read_if_lacking(row):
-                current = decode_state(head.state).versions[0]
-                if chosen := known.get(current.version_ballot.pack()):
-                    yield head, chosen
+                by_successor.pop(ballot, None)
+        for row, by_successor in best.items():
+            head = self._read_if_lacking(row)
+            if head is None:
+                continue
+            current = decode_state(head.state).versions[0]
+            fallback = by_successor.get(current.version_ballot.pack())
+            if fallback is not None:
+                yield head, fallback
 
     def _was_paused(self) -> bool:
         """Returns whether background work is paused in the state that the copy has."""
@@ -135,6 +139,7 @@ class VersionFallback:
             return False
 
     def _read_formers(self) -> Iterator[tuple[int, FormerVersion]]:
+        """Yields the journal's notes of replaced versions, oldest first, each with the time of its commit in ms."""
         for commit, _ in read_notes(self._root, self._files):
             if commit is not None:
                 yield from ((commit.time_ms, decode_note(note)) for note in commit.changes)
@@ -156,13 +161,18 @@ class VersionFallback:
         )
 
     def _read_spills(self, row: RowKey) -> Iterator[HeadRow]:
+        """Yields the intact spill registers of a key, which hold the versions that its own record has no room for."""
         start, stop = spills_from(row)
         while spills := self._index.checked_heads(start, stop, _SPILLS_AT_A_TIME):
             yield from (spill for _, spill in spills if spill)
             start = RowKey(spills[-1][0] + b"\0")
 
     def _put_back(self, head: HeadRow, former: FormerVersion, batch: Batch) -> bool:
-        """Adds the former version to the row in `batch`, unless a null version with data is in its way."""
+        """Adds the former version to the row in `batch`, and returns whether that was possible.
+
+        It takes the place of the version with the same id, which is usually the null version. If that one has its data,
+        nothing is changed.
+        """
         state = decode_state(head.state)
         version = former.version
         if has_moved(version, state):  # the record may not hold its id any more
@@ -180,12 +190,14 @@ class VersionFallback:
         self._write_row(head, state, former.body, batch)
         for spill in self._read_spills(head.row):
             stored = decode_state(spill.state)
-            if (changed := _forget_removal(stored, data)) != stored:
+            changed = _forget_removal(stored, data)
+            if changed != stored:
                 batch.states[spill.row] = replace(spill, state=encode_state(changed))
         self._keep_data(former, batch)
         return True
 
     def _write_row(self, head: HeadRow, state: KeyState, new_body: bytes, batch: Batch) -> None:
+        """Adds a row with a new state to `batch`. `new_body` is the body row that this state adds, if any."""
         rowids = unpack_bodies(head.bodies)
         needed = state.body_ids()
         batch.drop_bodies.update(rowids.pop(body) for body in rowids.keys() - needed)
@@ -218,6 +230,7 @@ class VersionFallback:
                 )
 
     def _record(self, fallbacks: list[Fallback]) -> None:
+        """Durably appends fallbacks to FALLBACKS_FILE, from which the node reports them."""
         with (self._root / FALLBACKS_FILE).open("ab") as file:
             # A crash may have left half a line.
             file.write(b"\n" + msgspec.json.Encoder().encode_lines(fallbacks))

@@ -91,7 +91,10 @@ def note_former_versions(index: Index, batch: Batch) -> list[Change]:
 
 
 def _describe(index: Index, head: HeadRow, successor: Version) -> FormerVersion | None:
-    """Returns None if the key had no current version, or if that cannot be brought back."""
+    """Returns the note for the current version in `head`, which `successor` is about to replace.
+
+    The result is None if the key has no current version, or if that could not be brought back.
+    """
     version = decode_state(head.state).live
     if version is None or version.tiered or version.version_ballot >= successor.version_ballot:
         return None
@@ -115,6 +118,7 @@ def _describe(index: Index, head: HeadRow, successor: Version) -> FormerVersion 
 
 
 def _read_live_heads(index: Index, rows: Sequence[RowKey]) -> list[HeadRow]:
+    """Returns those of the rows that exist, are intact, and have a current version."""
     return [head for head in index.heads(rows).values() if head and decode_state(head.state).live]
 
 
@@ -138,6 +142,7 @@ def read_notes(
 
 
 def _keep_only_notes(entry: Entry) -> JournalCommit | None:
+    """Returns a commit without its changes but with its notes, or None if the entry has no notes."""
     if not isinstance(entry, JournalCommit):
         return None
     notes = [change for change in entry.changes if change[0] == NO_CHANGE]

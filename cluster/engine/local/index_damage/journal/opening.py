@@ -125,11 +125,11 @@ class IndexOpening:
         is_copied = not was_open and is_index_copied(self._root, self._place)
         end, journal_error = self._find_end()
         if (
-            end
+            end is not None
             and not is_alone
             and self._may_predate_growth(end, acknowledged, is_copied=is_copied)
         ):
-            end = None
+            end = None  # an index from this journal must not vote beside the other drives
         if end is None:
             self._refuse_empty_index()
             self._refuse_torn_copy(is_copied=is_copied)
@@ -195,6 +195,7 @@ class IndexOpening:
             advice = _OUTDATED.format(_describe(error), self._root / INDEX_FILE)
             raise DamagedIndexError(advice) from error
         is_copy = index.is_copied or evidence.is_live_copy
+        # A crash explains a lag of one commit. A greater one means that the index was rolled back.
         is_behind = index.commit and not is_copy and evidence.lead < -1
         rollback = describe_rollback(acknowledged=evidence.end.entry.commit, found=index.commit)
         return PreparedIndex(
@@ -204,7 +205,10 @@ class IndexOpening:
         )
 
     def _find_end(self) -> tuple[JournalEnd | None, DiskErrorKind | None]:
-        """Returns the end of the journal, or what hides it. A missing or empty journal has neither."""
+        """Returns the end of the journal, or else the kind of disk error that hides it.
+
+        Both are None if the journal is missing or empty.
+        """
         try:
             with open_journal(self._root, self._files) as journal:
                 end = journal.find_end(self._drive)
@@ -220,6 +224,7 @@ class IndexOpening:
 
     @contextmanager
     def _open(self) -> Iterator[Index]:
+        """Opens the index for the block, and closes it without a checkpoint."""
         index = self._recover()
         try:
             yield index
@@ -227,7 +232,10 @@ class IndexOpening:
             index.close(checkpoint=False)
 
     def _refuse_empty_index(self) -> None:
-        """Keeps a new, empty index from superseding a journal whose fault may pass (I38)."""
+        """Raises DamagedIndexError if the index is gone, and the journal exists but cannot be used.
+
+        A new, empty index would otherwise supersede a journal whose fault may pass (I38).
+        """
         if (
             _has_content(self._root / JOURNAL_FILE)
             and not _has_content(self._place / INDEX_FILE)
@@ -236,6 +244,7 @@ class IndexOpening:
             raise DamagedIndexError(_ONLY_JOURNAL)
 
     def _refuse_torn_copy(self, *, is_copied: bool) -> None:
+        """Raises DamagedIndexError if the index was copied while it was open, and its pages do not fit together."""
         if not is_copied or not (self._place / INDEX_FILE).exists():
             return
         with self._open() as index:
@@ -248,6 +257,7 @@ class IndexOpening:
                 raise DamagedIndexError(_TORN_COPY.format(_describe(error))) from error
 
     def _inspect(self, *, is_copied: bool, was_open: bool) -> FoundIndex:
+        """Reads what the index says about its commits, and verifies it if it is small. Damage is part of the result."""
         path = self._place / INDEX_FILE
         damage = ""
         status = path.stat() if path.exists() else None
@@ -281,17 +291,22 @@ class IndexOpening:
     def _rebuild(
         self, evidence: JournalEvidence, reason: str, *, has_failed: bool
     ) -> PreparedIndex:
-        """Replaces an existing index only by one that has all commits of the journal."""
-        new = self._place / NEXT_INDEX
+        """Builds an index from the journal, and puts it in the place of the old one. `reason` is why that is needed.
+
+        The old index stays if it only has commits that a power failure has cost the journal. If the journal is damaged,
+        this raises DamagedJournalError, unless there is no old index. The result has a `rollback` if the new index may
+        lack acknowledged commits.
+        """
+        rebuilt = self._place / NEXT_INDEX
         files = self._files
         index = evidence.index
         try:
-            files.unlink(new)
+            files.unlink(rebuilt)
             files.unlink(self._place / BALLAST_FILE)  # the opening creates it again
-            loss = build_index(self._root, new, files, self._vfs)
+            loss = build_index(self._root, rebuilt, files, self._vfs)
             if loss and index.exists:
                 raise DamagedJournalError(loss)
-            if evidence.may_follow_power_failure and self._is_intact(covering=new):
+            if evidence.may_follow_power_failure and self._is_intact(covering=rebuilt):
                 return PreparedIndex(end=evidence.end, is_live_copy=True)
             for suffix in "log", "wal":
                 files.unlink(self._place / f"{INDEX_FILE}-{suffix}")
@@ -299,8 +314,8 @@ class IndexOpening:
             switch_index(self._place, files)
         finally:
             with suppress(OSError):
-                files.unlink(Path(f"{new}-wal"))
-                files.unlink(new)
+                files.unlink(Path(f"{rebuilt}-wal"))
+                files.unlink(rebuilt)
         rollback = ""
         if loss or evidence.is_outdated:
             rollback = "its index was rebuilt from a journal that lacks the last commits"
@@ -340,4 +355,5 @@ def _has_content(path: Path) -> bool:
 
 
 def _describe(error: Exception) -> str:
+    """Returns the message for an error of the index, without the prefix that says that it is damaged."""
     return describe_index_error(error, "read").removeprefix(f"{INDEX_DAMAGED}: ")

@@ -55,6 +55,11 @@ def build_index(root: Path, target: Path, files: FileOps, vfs: str = CHECKSUM_VF
 
 
 def _replay(journal: JournalReader, db: apsw.Connection) -> str:
+    """Applies all entries of a journal to `db`, and returns why it had to stop early, or "".
+
+    The pieces of the snapshot alternate with the commits that were made while it was written. Raises
+    DamagedJournalError if the journal ends before the mark that completes the snapshot.
+    """
     changes: list[Change] = []
     has_snapshot = False
     loss = ""
@@ -82,7 +87,11 @@ def _replay(journal: JournalReader, db: apsw.Connection) -> str:
 
 
 def _replace_rows(db: apsw.Connection, piece: JournalRows) -> None:
-    """Deletes what the commits since the last piece have written beyond it, because they lacked the older rows."""
+    """Inserts a piece of the snapshot, after deleting all rows of its table from the piece's start on.
+
+    Those rows were written by the commits that were replayed before it. This piece and the later ones include their
+    effects.
+    """
     db.execute(f"DELETE FROM {select_after(piece.table, piece.after)}", piece.after)  # noqa: S608 - our own names
     if piece.rows:
         marks = ",".join("?" * len(piece.rows[0]))

@@ -27,7 +27,7 @@ class JournalScrub:
 
         A damaged journal is rewritten from the index. Raises OSError.
         """
-        if not self._offset:
+        if not self._offset:  # a pass covers the file as it is at its start
             self._salt, self._stop = self._journal.extent
         start = self._offset
         self._offset = 0
@@ -43,15 +43,17 @@ class JournalScrub:
         return stop_or_damage - start, None
 
     def _verify(self, start: int) -> int | Damage:
+        """Reads about one piece of frames from the disk. Returns the offset after them, or the damage that it finds."""
         fd = self._files.open_read(self._root / JOURNAL_FILE)
         offset = start
         try:
             self._files.drop_cache(fd)
             reader = JournalReader(fd, self._files)
             while offset < min(self._stop, start + PIECE_BYTES):
-                if (frame := reader.read_frame(offset)) is None:
+                frame = reader.read_frame(offset)
+                if frame is None:
                     return DIFFERS
-                offset = frame[1]
+                _, offset = frame
         except OSError as error:
             if not is_medium_error(error):
                 raise

@@ -143,7 +143,10 @@ class Journal:
         self.errors: deque[OSError] = deque(maxlen=8)
 
     def open(self, index: Index, end: JournalEnd | None, *, is_current: bool) -> None:
-        """Continues the stored journal if it has the commits of the index, or else marks it as outdated."""
+        """Continues the stored journal if it has the commits of the index, or else marks it as outdated.
+
+        `end` and `is_current` are the results of the examination; see PreparedIndex. Whatever follows `end` is cut off.
+        """
         self._index = index
         self._commit = int(index.value(COMMIT_SEQ) or 0)
         self._follow_layout(index.value("layout") or b"")
@@ -163,6 +166,7 @@ class Journal:
             self._discard(error)
         self._synced = end.entry.commit
         self.is_suspect = end.phase is not JournalPhase.CLOSED  # a power failure can leave holes
+        # The stored deadline of a rewrite holds only if no commit has followed it. Otherwise one is due at once.
         closed_after, due_ms = map(int, (index.value(JOURNAL_DUE) or b"0 0").split())
         if closed_after == self._commit and not self.is_suspect:
             self._due_ms = due_ms
@@ -207,6 +211,7 @@ class Journal:
         try:
             apply(batch)
         except Exception:
+            # The entry is taken back from the file, and a rewrite that has queued it is abandoned.
             self._backlog = None
             if file is not None and file is self._file:
                 with suppress(OSError):  # a commit that has failed may also be durable
@@ -217,9 +222,14 @@ class Journal:
         self._commit = number
 
     def _append(self, batch: Batch, number: int) -> None:
+        """Appends a batch as commit `number` to the current file, and queues it for a running rewrite.
+
+        It adds the journal's control values to the batch first. If the file cannot be written, the journal ends.
+        """
         assert self._index is not None
         now_ms = wall_ms()
-        if (due_ms := find_deadline(batch, now_ms)) is not None:
+        due_ms = find_deadline(batch, now_ms)
+        if due_ms is not None:
             self._due_ms = min(self._due_ms, due_ms)
             self._next_due_ms = min(self._next_due_ms, due_ms)
         file = self._file
@@ -227,7 +237,8 @@ class Journal:
             batch.ctl[JOURNALED] = b"%d %d" % (number, self._synced)
             if "clean" in batch.ctl:
                 batch.ctl[JOURNAL_DUE] = b"%d %d" % (number, self._due_ms)
-        if notes := note_former_versions(self._index, batch):
+        notes = note_former_versions(self._index, batch)
+        if notes:
             self._noted_ms = now_ms
         batch.changes = list(list_changes(batch))
         entry = encode_entry(JournalCommit(number, now_ms, batch.changes + notes))
@@ -247,12 +258,13 @@ class Journal:
                     raise
                 self._make_space()
                 file.append(entry)
-            if batch.heads and min(batch.heads) < AFTER_SYSTEM:
+            if batch.heads and min(batch.heads) < AFTER_SYSTEM:  # it writes a system register
                 file.sync()  # not even a power failure may bring a revoked key back
         except OSError as error:
             self._discard(error)
 
     def _follow_layout(self, data: bytes) -> None:
+        """Sets `is_wanted` by an encoded layout, and discards the journal if the store has any other drive."""
         layout = read_layout(data)
         self.is_wanted = (
             layout is not None
@@ -264,7 +276,10 @@ class Journal:
             self._discard()
 
     def _discard(self, error: OSError | None = None) -> None:
-        """Leaves an empty file, which also replaces the journal in a backup from which nothing is deleted."""
+        """Ends the journal, because of `error` if that is given, and replaces its file by an empty one.
+
+        The empty file also overwrites the journal in a backup from which nothing is ever deleted.
+        """
         self._close_file()
         if error is not None:
             self.errors.append(error)
@@ -287,6 +302,7 @@ class Journal:
             self._discard()
 
     def _measure_file(self) -> int:
+        """Returns the size of the journal's file in bytes, or 0 if there is none."""
         try:
             return (self._root / JOURNAL_FILE).stat().st_size
         except FileNotFoundError:
@@ -340,16 +356,24 @@ class Journal:
     def _write_anew(
         self, open_index: Callable[[], Index], is_whole: Callable[[], bool], keep_ms: int
     ) -> Generator[bool, None, None]:
+        """Writes a new journal and puts it in the place of the old one, yielding True after each step.
+
+        The new file gets the recent notes of the old one, and then a snapshot of the index in pieces. The commits that
+        are made meanwhile wait in `backlog`, and each is appended before the first piece that includes it. Commits are
+        held back only for the last of them and for the rename.
+        """
         path = self._root / NEXT_JOURNAL
         backlog = deque[tuple[int, bytes]]()
 
         def catch_up(commit: int) -> None:
+            """Appends the waiting commits up to this number, or raises RewriteInterruptedError."""
             if self._backlog is not backlog or not self.is_wanted:
                 raise RewriteInterruptedError("the commits have overtaken its rewrite")
             if not is_whole():
                 raise RewriteInterruptedError("a page of the index is being repaired")
             while backlog and backlog[0][0] <= commit:
-                new.append(backlog.popleft()[1])
+                _, entry = backlog.popleft()
+                new.append(entry)
 
         with ExitStack() as stack, ExitStack() as on_error:
             stack.callback(self._end_rewrite)
@@ -404,7 +428,11 @@ class Journal:
     def _copy_notes(
         self, new: _JournalFile, since_ms: int, start: int, last_commit: int
     ) -> Generator[bool, None, int]:
-        """Returns the offset in the old file up to which it has read."""
+        """Appends the notes of the old file from the offset `start` on to `new`, yielding True after each step.
+
+        It copies those that are later than `since_ms`, up to the commit `last_commit`, and returns the offset up to
+        which it has read.
+        """
         if self._noted_ms <= since_ms:
             return start
         offset = start
@@ -419,25 +447,29 @@ class Journal:
         return offset
 
     def _end_step(self, new: _JournalFile) -> None:
+        """Records the progress of a rewrite, and syncs its file if much of it is dirty."""
         if new.size > new.synced_bytes + _SYNC_BYTES:
             new.sync()
         self.rewritten_bytes = new.size
 
     def _sync_name(self) -> None:
+        """Makes the rename of a new journal durable, or else discards the journal and raises OSError."""
         try:
-            os.utime(self._root / JOURNAL_FILE)  # see is_backdated
+            os.utime(self._root / JOURNAL_FILE)  # or the rename would make it look like a copy
             self._files.sync_directory(self._root)
         except OSError:
             self._discard()
             raise
 
     def _end_rewrite(self) -> None:
+        """Cleans up after a rewrite, whether or not it has succeeded."""
         self._backlog = None
         self.rewritten_bytes = 0
         with suppress(OSError):
             self._files.unlink(self._root / NEXT_JOURNAL)
 
     def _mark(self, file: _JournalFile, phase: JournalPhase, index_mtime_ns: int = 0) -> None:
+        """Durably appends a mark that the journal has entered this phase."""
         file.append(encode_entry(JournalMark(self._commit, wall_ms(), phase, index_mtime_ns)))
         file.sync()
 

@@ -89,7 +89,8 @@ def find_damage(
             except BadPageError as damage:
                 return damage, (*path, Step(page, node, way))
     for way, child in enumerate(node.children):
-        if damaged := find_damage(read, child, among, (*path, Step(page, node, way))):
+        damaged = find_damage(read, child, among, (*path, Step(page, node, way)))
+        if damaged:
             return damaged
     return None
 
@@ -143,7 +144,11 @@ def read_fragment(
 def _bound_loss(
     read: ReadPage, path: Sequence[Step], detached: Sequence[_Detached]
 ) -> tuple[RowKey, RowKey]:
-    """Returns the narrowest range of keys that is certain to include the lost ones."""
+    """Returns the narrowest range [start, stop) of keys that is certain to include the lost ones.
+
+    `detached` is what the cut removes, in the order of keys. The range is bounded by the nearest readable keys, which
+    are among those, or in the pages of `path`.
+    """
     # On each level of the path, these cells are the nearest ones to the left and to the right of the damage.
     before = [cell for step in path for cell in step.node.cells[: step.way][-1:]]
     behind = [cell for step in path for cell in step.node.cells[step.way :][:2]]
@@ -181,6 +186,7 @@ def _list_detached(read: ReadPage, node: TreePage, way: int) -> Iterator[_Detach
 
 
 def _list_subtree(read: ReadPage, page: int) -> Iterator[_Detached]:
+    """Yields the rows of the subtree at `page` in order, and one entry without a row for each unreadable subtree."""
     if not page:
         return
     try:
@@ -194,6 +200,7 @@ def _list_subtree(read: ReadPage, page: int) -> Iterator[_Detached]:
 
 
 def _read_row(read: ReadPage, cell: Cell) -> _Detached:
+    """Decodes the row of a cell. If an overflow page is damaged, the result has at most the key, and a Fragment."""
     payload = cell.local
     unread = None
     try:
@@ -202,12 +209,13 @@ def _read_row(read: ReadPage, cell: Cell) -> _Detached:
         unread = Fragment(damage.page, cell[2:])
     row = list(btree.decode_columns(payload)) if payload else []
     if cell.rowid is not None:
-        row[:1] = [cell.rowid]
+        row[:1] = [cell.rowid]  # SQLite stores NULL in the column that is the rowid
     key = row[0] if row and isinstance(row[0], bytes) else None
     return _Detached(key, None if unread else row, cell.size, unread)
 
 
 def _read_node(read: ReadPage, page: int) -> TreePage:
+    """Reads and parses a page of a B-tree. Raises BadPageError."""
     try:
         return btree.parse_node(read(page))
     except ValueError as error:  # a page of zeros has a valid checksum
@@ -215,6 +223,7 @@ def _read_node(read: ReadPage, page: int) -> TreePage:
 
 
 def _read_payload(read: ReadPage, cell: Cell) -> bytes:
+    """Returns the whole payload of a cell, with the parts in its overflow pages. Raises BadPageError."""
     payload = bytearray(cell.local)
     page = cell.overflow
     while len(payload) < cell.size:

@@ -74,7 +74,11 @@ def note_deletions(detachment: Detachment, batch: Batch, losses: Losses) -> Deta
 
 
 def list_restorable(detachments: Sequence[Detachment], losses: Losses) -> Iterator[Detachment]:
-    """Yields those whose rows may be put back. A later cut in the same range goes first, since its rows are newer."""
+    """Yields the detachments whose rows may be put back.
+
+    Those of the small tables never are, because these are restored in other ways. One of `head` has to wait while a
+    later cut overlaps it, whose rows are newer.
+    """
     for index, detachment in enumerate(detachments):
         if detachment.tree == "head":
             later = detachments[index + 1 :]
@@ -87,6 +91,7 @@ def list_restorable(detachments: Sequence[Detachment], losses: Losses) -> Iterat
 def _overlaps_later_loss(
     detachment: Detachment, later: Sequence[Detachment], losses: Losses
 ) -> bool:
+    """Returns whether a detachment's keys overlap a lost range or a detachment that a later cut has caused."""
     last_own_range = max(detachment.ranges, default=0)
     spans = [(lost.start, lost.stop) for lost in losses.ranges if lost.number > last_own_range]
     spans += [(cut.start, cut.stop) for cut in later if cut.tree == "head"]
@@ -116,7 +121,10 @@ def recover_rows(read: ReadPage, detachment: Detachment) -> Recovered:
 
 
 def _belongs(row: Sequence[Column], detachment: Detachment) -> bool:
-    """Returns False for a row of a misplaced page, or with zeros at its end. Both pass the checksum of their page."""
+    """Returns whether a row that has become readable can be one of those that this detachment has lost.
+
+    A row of a misplaced page cannot, nor one with zeros at its end, although both pass the checksum of their page.
+    """
     match detachment.tree, row:
         case "body", [int(rowid), bytes(data), crc]:
             return body_crc(rowid, data) == crc
@@ -145,7 +153,9 @@ def restore_rows(db: apsw.Connection, recovered: Recovered, losses: Losses) -> L
         is_still_lost = key in own and key not in (rest.deleted or ())
         if had_placeholder or is_still_lost:
             db.execute("INSERT OR IGNORE INTO head VALUES (?,?,?,?,?,?,?,?,?,?)", row)
+            # The high bits of `numbers` count the row's open uploads.
             sql = "INSERT OR IGNORE INTO upload SELECT row FROM head WHERE row=? AND numbers >> 33"
             db.execute(sql, (key,))
+    # The lost ranges end once no fragment is left.
     ended = {} if rest.fragments else dict.fromkeys(rest.ranges, rest.stop)
     return losses.after_refill(ended).with_miscounted(rest.start, rest.stop)

@@ -23,6 +23,8 @@ FRAME_HEADER_BYTES = 24  # before each page in the log; it begins with the numbe
 
 
 class _Overlay(apsw.VFS):
+    """A VFS that notes the numbers of the pages that are `read`, and substitutes the contents in `shown`."""
+
     def __init__(self, base: str) -> None:
         self.name = f"overlay-{id(self)}"
         self.base = base
@@ -45,6 +47,7 @@ class _OverlaidFile(apsw.VFSFile):
         super().__init__(vfs.base, name, flags)
 
     def xRead(self, amount: int, offset: int) -> bytes:  # noqa: N802
+        """Reads from the database or its log. It notes the page, and returns its substitute if there is one."""
         if self._is_log and amount != PAGE_BYTES:
             return super().xRead(amount, offset)
         page = offset // PAGE_BYTES + 1
@@ -74,13 +77,17 @@ class PageAccess(IndexCheck):
         rehearse_batch(self._db, batch)
 
     def replace_first_page(self, content: bytes) -> None:
-        """Commits a new content of page 1."""
+        """Commits a new content of page 1, which SQLite writes when a pragma is set to the value that it has."""
         with self._showing({1: content}):
             self._db.pragma("user_version", self._db.pragma("user_version"))
 
     @contextmanager
     def replacing(self, pages: Mapping[int, bytes]) -> Iterator[apsw.Connection]:
-        """Runs the block in a transaction that begins by replacing these pages. Call `prepare` first."""
+        """Runs the block in a transaction that begins by replacing these pages. Call `prepare` first.
+
+        For each page, SQLite is shown a table `carrier` with one BLOB that overflows into that page. Writing the last
+        byte of the BLOB unchanged then makes SQLite put the whole page, as it was shown, into the log.
+        """
         with transaction(self._db):
             carrier = self._one("SELECT rootpage FROM sqlite_schema WHERE name='carrier'")[0]
             for page, content in pages.items():
@@ -100,6 +107,7 @@ class PageAccess(IndexCheck):
 
     @contextmanager
     def _showing(self, pages: dict[int, bytes]) -> Iterator[None]:
+        """Makes SQLite read these contents for these pages within the block, and verifies that it has read them all."""
         self.drop_cache()
         self._overlay.shown = pages
         earlier = set(self.pages_read)

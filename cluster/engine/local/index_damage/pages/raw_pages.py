@@ -95,18 +95,18 @@ class LivePages:
         Zeros are a valid last trunk, which SQLite may have changed or used up since. All that shows is a list that is
         too short, so the result is then the page at which it ends.
         """
-        start, left = count_free_pages(first_page)
-        if not left:
+        start, pages_left = count_free_pages(first_page)
+        if not pages_left:
             return None
         if not start:
             return BadPageError(1)
         trunks = follow_trunks(start, lambda page: self.read(page) if page in among else None)
         try:
             for page, trunk in trunks:
-                left -= 1 + len(trunk.leaves)
-                if left and not trunk.following:
+                pages_left -= 1 + len(trunk.leaves)
+                if pages_left and not trunk.following:
                     return BadPageError(page)
-                if left <= 0:
+                if pages_left <= 0:
                     break
         except BadPageError as damage:
             return damage
@@ -115,9 +115,12 @@ class LivePages:
 
 def prefetch_free_list(file: DirectFile) -> None:
     """Brings the trunks of the last checkpoint into the page cache, one for each 4 MiB. Commits may go on."""
-    if first := _read_cached(file, 1):
-        for _ in follow_trunks(count_free_pages(first)[0], partial(_read_cached, file)):
-            pass
+    first_page = _read_cached(file, 1)
+    if first_page is None:
+        return
+    first_trunk, _ = count_free_pages(first_page)
+    for _ in follow_trunks(first_trunk, partial(_read_cached, file)):
+        pass
 
 
 def refresh_page(file: DirectFile, page: int) -> bool:
@@ -146,6 +149,7 @@ def check_roots(index: Index, file: DirectFile) -> None:
 
 
 def _read_cached(file: DirectFile, page: int) -> bytes | None:
+    """Returns a page as an ordinary read gets it, or None if it is unreadable or fails its checksum."""
     content = file.read_cached(offset_of(page), PAGE_BYTES)
     return content if content and _is_intact(content) else None
 

@@ -125,7 +125,10 @@ class IndexRepair:
     # -- work on the index
 
     def read(self, index: Index, work: Callable[[Index], _T]) -> _T:
-        """Returns `work(index)`, during which `index.losses` was true. Raises as `attempt`."""
+        """Returns `work(index)`, repairing the damage that it meets. Raises as `attempt`.
+
+        The work is repeated if the losses change meanwhile, so `index.losses` was true for all of its queries.
+        """
         while True:
             index.losses = self.losses
             index.is_quorum = self.is_quorum
@@ -150,7 +153,11 @@ class IndexRepair:
         self.detachments = detachments
 
     def recount(self, start: RowKey, stop: RowKey, cuts: int) -> None:
-        """Counts the next rows of `losses.miscounted`, unless `cuts` is out of date. No commit may be running."""
+        """Counts the rows in [start, stop), as the next step of correcting the totals in `losses.miscounted`.
+
+        The last step replaces the totals. `cuts` is the number of cuts when the count began. If there has been another
+        one since, the call does nothing. No commit may be running.
+        """
         span = self.losses.miscounted
         db = self._writer.connection
         if cuts != self.cuts or span is None:
@@ -202,7 +209,10 @@ class IndexRepair:
         return ""
 
     def _restore(self, detachment: Detachment, rehearsal: PageAccess | None = None) -> bool:
-        """Returns whether some pages could be read again. On `rehearsal`, their rows are inserted and rolled back."""
+        """Puts back the rows of a detachment's pages that are readable again, and returns whether there were any.
+
+        With `rehearsal`, the rows are inserted on that connection and rolled back, which shows on which page it fails.
+        """
         with self._without_writes():
             if detachment not in list_restorable(self.detachments, self.losses):
                 return False
@@ -224,7 +234,11 @@ class IndexRepair:
             return True
 
     def release(self, cuts: int) -> None:
-        """Gives up the detached pages, which no row may need, unless `cuts` is out of date. Raises as `attempt`."""
+        """Gives up the detached pages, and has their bad sectors overwritten. Raises as `attempt`.
+
+        The caller must have verified that no row needs them. `cuts` is the number of cuts when it began to do so. If
+        there has been another one since, the pages stay.
+        """
         pages = {fragment.page for cut in self.detachments for fragment in cut.fragments}
         self.check_free_list()
         with self._without_writes():
@@ -313,22 +327,26 @@ class IndexRepair:
     # -- cutting
 
     def _repair(self, probe: Callable[[PageAccess], object]) -> None:
+        """Cuts out the damaged page that `probe` meets, if it still does. Raises as `attempt`.
+
+        The probe runs on a connection that notes the pages it reads, and only those are searched for the damage.
+        """
         with self._open() as access:
             access.losses = self.losses
             access.is_quorum = self.is_quorum
             if not _meets_damage(partial(probe, access)):
                 return  # another thread has repaired the page
-        among = access.pages_read
+        suspects = access.pages_read
         plan = _Plan([], [])
         with self._without_writes():
             # Bad sectors come in groups, so a cut may fail on a neighbour, which is then cut out along with it.
             while len(plan.cuts) < _MAX_PAGES:
                 with self._open() as access:
-                    if not self._extend_plan(access, among, plan) or not plan.cuts:
+                    if not self._extend_plan(access, suspects, plan) or not plan.cuts:
                         return
                     if not _meets_damage(partial(self._carry_out, access, plan)):
                         return
-                among = access.pages_read
+                suspects = access.pages_read
 
     def _extend_plan(self, access: PageAccess, among: Collection[int], plan: "_Plan") -> bool:
         """Adds the cut of a damaged page among the given ones, and returns whether another attempt may succeed."""
@@ -336,7 +354,8 @@ class IndexRepair:
         if self._drop_damaged_free_list(access, pages, among):
             return True
         for name, root in access.list_trees().items():
-            if damaged := find_damage(pages.read, root, among):
+            damaged = find_damage(pages.read, root, among)
+            if damaged:
                 damage, path = damaged
                 self._check_repairable(access, pages, damage, name)
                 plan.cuts.append((name, _choose_cut(pages, damage, name, root, path)))
@@ -392,9 +411,13 @@ class IndexRepair:
     def _drop_damaged_free_list(
         self, access: PageAccess, pages: LivePages, among: Container[int]
     ) -> bool:
-        """Returns whether one of the given pages was a damaged trunk. No row is lost, only the use of free pages."""
+        """Empties the free list if one of the pages in `among` is a damaged trunk, and returns whether it did.
+
+        No row is lost, only the use of the free pages.
+        """
         first = pages.read(1)
-        if (damage := pages.find_damaged_trunk(first, among)) is None:
+        damage = pages.find_damaged_trunk(first, among)
+        if damage is None:
             return False
         self._check_repairable(access, pages, damage, FREE_LIST)
         access.replace_first_page(without_free_list(first))
@@ -402,6 +425,7 @@ class IndexRepair:
         return True
 
     def _report(self, pages: Sequence[CutPage]) -> None:
+        """Counts pages that have been cut out, and queues them for the Trio thread to report."""
         self.cuts += len(pages)
         self.cut_pages.extend(pages)
         self.on_cut()
@@ -440,6 +464,8 @@ class RepairingIndex(IndexCheck):
 
 
 class _Plan(NamedTuple):
+    """The cuts that are to be committed together, and the damaged pages that they remove."""
+
     cuts: list[tuple[str, Cut]]  # each with the name of its tree
     pages: list[CutPage]
 
@@ -458,6 +484,7 @@ def _choose_cut(
 
 
 def _unbounded(damage: BadPageError, why: str) -> DamagedIndexError:
+    """Returns the error for a damaged page that cannot be cut out, so that the drive has to leave service."""
     return DamagedIndexError(f"{damage}, and {why}")
 
 
@@ -468,6 +495,7 @@ def is_being_filled(layout: Layout, drive: DriveId) -> bool:
 
 
 def _meets_damage(work: Callable[[], object]) -> bool:
+    """Runs `work`, and returns whether it has failed on a damaged page. Other errors propagate."""
     try:
         work()
     except apsw.Error as error:

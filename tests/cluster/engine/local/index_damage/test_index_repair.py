@@ -283,7 +283,7 @@ def test_the_scrub_overwrites_no_page_that_fails_only_now_and_then(sample, direc
     pages, trees = find(sample, "body", "leaf")[:1], IndexTrees(directory)
     with passing_fault(directory, pages, b"\0"):
         trees.repair(pages)
-    while trees.step() and "body" in trees._left:
+    while trees.step() and "body" in trees._trees_left:
         pass
     with passing_fault(directory, pages):
         while trees.step():
