@@ -83,9 +83,12 @@ class _Clients:
     is_done: bool = False
     clock: itertools.count = attrs.field(factory=itertools.count)
 
-    async def _send(self, method, target, body=b"", *, signed=False):
-        """Sends a request to a random process. Returns the status, or None if it has crashed."""
-        process, status = self.world.coordinator_of(self.world.pick()), None
+    def _pick_process(self):
+        return self.world.coordinator_of(self.world.pick())
+
+    async def _send(self, process, method, target, body=b"", *, signed=False):
+        """Sends a request to a process. Returns the status, or None if it has crashed."""
+        status = None
         done = trio.Event()
 
         async def work():
@@ -105,37 +108,54 @@ class _Clients:
         return None if process.died.is_set() else status
 
     async def change(self):
+        """Replaces the policy again and again, and tests each change on a process that has just cached the old one.
+
+        Only the first request of a process after a change meets a stale record, so `use` alone would rarely send a
+        given kind of request at that moment.
+        """
         while self.newest < POLICIES:
             await trio.sleep(self.rng.choice([0.05, 0.5, 2]))
+            witness = self._pick_process()
+            revoked = self.newest
+            await self._access(witness, revoked, "HEAD")
             self.newest = number = min(self.newest + 1, POLICIES)
             op = Op("put", "policy", number, start=next(self.clock))
             self.history.append(op)
-            if await self._send("PUT", "/sim?policy", policy(number), signed=True) == 204:
+            status = await self._send(
+                self._pick_process(), "PUT", "/sim?policy", policy(number), signed=True
+            )
+            if status == 204:
                 op.end, op.outcome = next(self.clock), "ok"
+            await self._access(witness, revoked, "PUT", self.rng.choice([5000, LONG, LONG]))
         await trio.sleep(1)
         self.is_done = True
 
     async def use(self):
+        """Sends random requests that depend on one of the latest policies."""
         while not self.is_done:
             await trio.sleep(self.rng.choice([0.01, 0.1, 0.5]))
-            number, start = max(0, self.newest - self.rng.choice([0, 0, 1, 1, 2])), next(self.clock)
+            number = max(0, self.newest - self.rng.choice([0, 0, 1, 1, 2]))
             method = self.rng.choice(["GET", "HEAD", "PUT"])
-            if method == "PUT":
-                target, body = (
-                    f"/sim/{number}/{start}",
-                    self.rng.randbytes(self.rng.choice([10, 5000, LONG])),
-                )
-                status = await self._send(method, target, body)
-                self.uploads[target] = status, body
-            else:
-                status = await self._send(method, f"/sim/{number}/key")
-            if status not in {200, 403, 503, 507, None}:
-                raise ViolationError(f"{method} was answered with {status}")
-            if status in {200, 403}:
-                kind = "get" if status == 200 else "lacks"
-                self.history.append(
-                    Op(kind, "policy", number, start=start, end=next(self.clock), outcome="ok")
-                )
+            size = self.rng.choice([10, 5000, LONG])
+            await self._access(self._pick_process(), number, method, size)
+
+    async def _access(self, process, number, method, size=0):
+        """Sends a request that only policy `number` allows, and records the answer. A PUT has `size` bytes."""
+        start = next(self.clock)
+        if method == "PUT":
+            target = f"/sim/{number}/{start}"
+            body = self.rng.randbytes(size)
+            status = await self._send(process, method, target, body)
+            self.uploads[target] = status, body
+        else:
+            status = await self._send(process, method, f"/sim/{number}/key")
+        if status not in {200, 403, 503, 507, None}:
+            raise ViolationError(f"{method} was answered with {status}")
+        if status in {200, 403}:
+            kind = "get" if status == 200 else "lacks"
+            self.history.append(
+                Op(kind, "policy", number, start=start, end=next(self.clock), outcome="ok")
+            )
 
     async def check(self, store):
         if not check_key(self.history, _step):
