@@ -27,6 +27,11 @@ class Downloads:
         self.world, self._bucket, self._size = world, bucket, size
         self.longest_wait = 0.0  # for the store's next bytes
 
+    @property
+    def sent_bytes(self):
+        """The bytes that all nodes have sent, to each other and to clients, since their links were first limited."""
+        return sum(port.sent for port in self.world.network.uplinks.values())
+
     def limit(self, *slowdowns):
         for node, slowdown in zip(self.world.nodes, slowdowns, strict=True):
             self.world.network.limit(node, RATE / slowdown)
@@ -101,12 +106,24 @@ def test_readers_that_outnumber_the_buffers_do_not_evict_each_other():
 @pytest.mark.parametrize("slowdown", [2, 10, 100])
 @pytest.mark.long
 def test_one_slow_link_does_not_set_the_pace_of_the_other_nodes(slowdown):
+    """Until the slow link has been measured, it is asked for shards, which are then read from other nodes instead.
+
+    The size of these requests is a matter of chance, and most of their bytes are never sent. So the first downloads
+    are judged by the bytes that cross the links, and only later ones by the bytes that are requested.
+    """
+    clients = 12
+    size = 2 * MI
+
     async def work(downloads):
         downloads.limit(1, 1, slowdown)
-        assert await downloads.run(12, nodes=2) < 1.7  # the first reads over that link are replaced
+        await downloads.run(clients, nodes=2)
+        assert downloads.longest_wait < 5
+        assert downloads.sent_bytes < 1.7 * clients * size
+
+        assert await downloads.run(clients, nodes=2) < 1.56
         assert downloads.longest_wait < 5
 
-    run(work, 2 * MI)
+    run(work, size)
 
 
 @pytest.mark.long
