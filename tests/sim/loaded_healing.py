@@ -27,6 +27,8 @@ class Outcome:
 
     seconds: float = math.inf
     sent: int = 0  # bytes, by all machines
+    received_by_last: int = 0  # bytes, by the last machine
+    shards: int = 0  # that were rebuilt or moved
     took: list[float] = attrs.field(factory=list)  # the seconds of each request
     errors: list[str] = attrs.field(factory=list)
 
@@ -34,6 +36,11 @@ class Outcome:
 async def wait_until(is_reached):
     while not is_reached():  # noqa: ASYNC110 - a simulator may poll
         await trio.sleep(0.1)
+
+
+def count_written_shards(world):
+    """Returns the number of shards that all nodes have rebuilt or moved."""
+    return sum(process.core.repair.count.shards for process in world.processes.values())
 
 
 async def repair(world, count, size):
@@ -48,10 +55,7 @@ async def repair(world, count, size):
             block=world.layout.block, codec=world.layout.codec,
         )  # fmt: skip
         drive.report_bad_shard(header, "lost")
-    return (
-        bucket,
-        lambda: sum(p.core.repair.count.shards for p in world.processes.values()) >= count,
-    )
+    return bucket, lambda: count_written_shards(world) >= count
 
 
 async def move(world, count, size):
@@ -113,6 +117,8 @@ def heal(
                 await wait_until(is_done)
                 outcome.seconds = trio.current_time() - begun
             outcome.sent = sum(port.sent for port in world.network.uplinks.values())
+            outcome.received_by_last = world.network.downlinks[world.nodes[-1]].sent
+            outcome.shards = count_written_shards(world)
             clients.cancel_scope.cancel()
 
     plan = Plan(

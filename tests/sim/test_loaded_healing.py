@@ -28,9 +28,19 @@ def test_recoding_waits_for_the_shards_behind_a_slow_link():
 
 @pytest.mark.long
 def test_a_move_over_a_slow_link_copies_shards_instead_of_rebuilding_them():
-    fast, slow = (heal(move, [6, 6, 6, rate], size=4 * MIB, limit=120) for rate in (6, 0.2))
+    """A node gives up its first copy over a slow link, because it has yet to learn how long one takes.
+
+    That costs the abandoned shard, and the four from which it is rebuilt. No later copy may be given up.
+
+    This is known not to hold if the node copies between its own drives at the same time, as it does with seed 4. Those
+    copies widen its window and shorten its patience, so that several copies share the slow link, and some are late.
+    """
+    shard_bytes = MIB
+    fast = heal(move, [6, 6, 6, 6], count=24, size=4 * shard_bytes, limit=240)
+    slow = heal(move, [6, 6, 6, 0.2], count=24, size=4 * shard_bytes, limit=240)
+    assert fast.received_by_last > 3 * shard_bytes, "too few shards cross the slow link"
     assert slow.seconds < math.inf
-    assert slow.sent < 1.5 * fast.sent
+    assert slow.sent - fast.sent < 6 * shard_bytes
 
 
 @pytest.mark.long
@@ -42,8 +52,21 @@ def test_background_work_gets_memory_beside_many_readers(work, seconds):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("work", "nodes"), [(repair, 3), (move, 4), (recode, 3)])
-def test_background_work_ends_while_uploads_fill_the_links(work, nodes):
-    seen = heal(work, [6] * nodes, writers=150, limit=40)
+@pytest.mark.parametrize("work", [repair, recode])
+def test_background_work_ends_while_uploads_fill_the_links(work):
+    seen = heal(work, [6] * 3, writers=150, limit=40)
     assert seen.seconds < 40
+    assert not seen.errors
+
+
+@pytest.mark.long
+def test_a_move_gets_its_share_and_ends_while_uploads_fill_the_links():
+    """Most of the shards that move belong to the uploads, so the duration says little about the share of the move.
+
+    About 0.6 shards move for each upload. With a window that does not grow beside many clients, it is half as many.
+    """
+    seen = heal(move, [6] * 4, writers=150, limit=80)
+    uploads = len(seen.took)
+    assert seen.seconds < math.inf
+    assert seen.shards > 0.45 * uploads
     assert not seen.errors
