@@ -31,8 +31,8 @@ from cluster.healing.gc.fences import (
     group_drives,
     mark_deleted_buckets,
 )
-from cluster.healing.rebalance.growth import ClusterGrowth
 from cluster.healing.rebalance.layout_changes import LayoutChanger
+from cluster.healing.rebalance.system_spreading import SystemSetSpreader
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, span_of
 from cluster.layout.document import Layout
@@ -97,7 +97,9 @@ class Healing:
         self.layout_changer = LayoutChanger(
             me, agreement, registers, layout_drives, is_routable, own, settings
         )
-        self.growth = ClusterGrowth(me, agreement, registers, layout_drives, is_routable, settings)
+        self.spreader = SystemSetSpreader(
+            me, agreement, registers, layout_drives, is_routable, settings
+        )
         self._layout_drives = layout_drives
         self._scans: dict[tuple[DriveId, KeySpace], AntiEntropyScan] = {}
         self._hint_cursors: dict[tuple[DriveId, KeySpace], dict[DriveId, RowKey]] = {}
@@ -111,7 +113,7 @@ class Healing:
         await keep_all_running(
             {
                 "change the layout": self._change_layout,
-                "growth": self.growth.run,
+                "growth": self.spreader.run,
                 "refresh the layout": partial(
                     self._every, settings.layout_seconds, self._refresh_layout
                 ),

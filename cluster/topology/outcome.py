@@ -5,10 +5,10 @@ from msgspec.structs import replace
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM, Position
 from cluster.topology.changes.system_set import choose_system_drives
-from cluster.topology.growth import find_system_size, is_system_set_leaving
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import Assignment
 from cluster.topology.planning import as_planned, disks_of, plan_assignment, with_target_code
+from cluster.topology.system_size import find_system_size, is_system_set_leaving
 
 
 def plan_final_assignment(layout: Layout) -> Assignment:

@@ -16,6 +16,6 @@ A dead drive cannot hand anything over. `absences` decides when it has been away
 other drives can replace it. Its positions are then given to new drives all at once. These copy the rows from a read
 quorum before they vote, and their shards are rebuilt from parity.
 
-`code_changes` takes a change of the erasure code through its steps on behalf of the rebalancer. `growth` spreads the
-system set over more machines, and `progress` publishes how far the moves have come.
+`code_changes` takes a change of the erasure code through its steps on behalf of the rebalancer. `system_spreading` spreads
+the system set over more machines, and `progress` publishes how far the moves have come.
 """

@@ -28,10 +28,10 @@ from cluster.topology.changes.code import (
 )
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.positions import next_epoch
-from cluster.topology.growth import find_system_size
 from cluster.topology.planner.model import Assignment
 from cluster.topology.planning import plan_assignment, with_more_positions, with_plan
 from cluster.topology.safe_steps import SafeSteps
+from cluster.topology.system_size import find_system_size
 
 States = Mapping[DriveId, DriveState]
 _COMMIT_SECONDS = 1.0  # for the bodies that were complete when the code changed

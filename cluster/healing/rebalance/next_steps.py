@@ -34,8 +34,8 @@ from cluster.topology.changes.system_set import (
     choose_system_drives,
     list_system_drives,
 )
-from cluster.topology.growth import find_system_size, is_system_set_leaving
 from cluster.topology.safe_steps import SafeSteps
+from cluster.topology.system_size import find_system_size, is_system_set_leaving
 from cluster.topology.tolerance import partition_tolerates, placement_tolerates
 
 # The fraction of its size that a drive must have left after a wave, beyond its reserve.

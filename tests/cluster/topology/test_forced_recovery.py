@@ -22,7 +22,7 @@ from cluster.topology.changes.refilling import refill_sources
 from cluster.topology.changes.refusals import LayoutRefusedError, NotSyncedError
 from cluster.topology.changes.system_set import begin_system_change, switch_system_set
 from cluster.topology.formation import first_layout
-from cluster.topology.growth import find_system_size
+from cluster.topology.system_size import find_system_size
 from tests.support.topology.layouts import CLUSTER, activate, complete_data, drive_ref, make_layout
 
 NOW_MS = 1_800_000_000_000

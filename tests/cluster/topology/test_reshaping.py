@@ -27,11 +27,11 @@ from cluster.topology.changes.members import add_node
 from cluster.topology.changes.positions import change_positions, list_moving, position_at
 from cluster.topology.changes.system_set import begin_system_change, list_system_drives
 from cluster.topology.formation import first_layout
-from cluster.topology.growth import find_system_size, is_system_set_leaving
 from cluster.topology.outcome import expect_layout, plan_final_assignment
 from cluster.topology.planner import assignment
 from cluster.topology.planning import plan_assignment, with_more_positions, with_plan
 from cluster.topology.safe_steps import SafeSteps
+from cluster.topology.system_size import find_system_size, is_system_set_leaving
 from cluster.topology.tolerance import tolerates
 from tests.support.topology.layouts import CLUSTER
 

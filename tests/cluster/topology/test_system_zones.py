@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.topology.changes.system_set import choose_system_drives
-from cluster.topology.growth import find_system_size
+from cluster.topology.system_size import find_system_size
 from tests.cluster.topology.coded_stores import store
 
 

@@ -22,8 +22,8 @@ from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.system_set import begin_system_change
-from cluster.topology.growth import find_system_size
 from cluster.topology.layout_drives import LayoutDrives
+from cluster.topology.system_size import find_system_size
 
 _CHECK_SECONDS = 2.0  # between two checks of the layout
 # The number of tries while a new layout propagates, and the delay between them.
@@ -31,7 +31,7 @@ _ADOPTION_TRIES = 20
 _ADOPTION_SECONDS = 0.1
 
 
-class ClusterGrowth:
+class SystemSetSpreader:
     """Spreads the system set while `run` is running."""
 
     def __init__(

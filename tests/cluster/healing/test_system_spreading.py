@@ -5,7 +5,7 @@ from random import Random
 
 import trio
 
-from cluster.healing.rebalance.growth import ClusterGrowth
+from cluster.healing.rebalance.system_spreading import SystemSetSpreader
 from cluster.healing.settings import HealingSettings
 from cluster.layout.encoding import encode_layout
 from tests.cluster.healing.changing_world import ME, World
@@ -20,7 +20,7 @@ async def growing():
         world = World(nursery)
         await world.registers.write_document(b"layout", encode_layout(world.layout))
         settings = HealingSettings(round_seconds=0.5)
-        driver = ClusterGrowth(
+        driver = SystemSetSpreader(
             ME, world.agreement, world.registers, world.layout_drives, ME.__eq__, settings
         )
         yield world, driver, nursery

@@ -6,7 +6,7 @@ from cluster.base.ids import NodeId
 from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.layout.partitions import SYSTEM
 from cluster.topology.changes.system_set import begin_system_change, choose_system_drives
-from cluster.topology.growth import find_system_size
+from cluster.topology.system_size import find_system_size
 from tests.support.topology.layouts import drive_ref, make_layout
 
 
