@@ -83,6 +83,7 @@ class Passwords:
             return None
         async with self._admit():
             user = await find_record(self._editor.registers, user_name(name), User)
+            # An unknown user must not return early, or the time of the answer would reveal which users exist.
             hashed = ""
             if user is not None and user.password:
                 with suppress(SealedError):  # the master key has been replaced

@@ -7,9 +7,10 @@ tests/e2e/s3/test_path_sizes.py stores and reads objects on both sides of every 
 
 # An object is stored inline, beside its record on all n drives of its partition.
 INLINE_LIMIT = 4 << 10
-# A shard is a row of the index in every store, which saves the two syncs of a file.
+# A shard is a row of the index, which saves the two syncs of a file. This limit holds even on a single node.
 ROW_SHARD_BYTES = 16 << 10
-# A shard of one block travels with the messages of its record. In a cluster it is a row, too (ADR 34).
+# A shard of one block travels with the messages of its record. In a store of several nodes, this higher limit also
+# decides which shards are rows, so it is the largest that a row can be (ADR 34).
 SMALL_SHARD_BYTES = 64 << 10
 
 # -- How a request handles them.

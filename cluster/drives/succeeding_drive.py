@@ -18,11 +18,11 @@ _T = TypeVar("_T")
 
 
 class SucceedingDrive:
-    """A Drive that reads shards from its predecessor when it cannot supply them itself."""
+    """A Drive that reads shards from the position's previous drive when the current one cannot supply them."""
 
-    def __init__(self, drive: Drive, former: Drive) -> None:
-        self.successor = drive
-        self.former = former
+    def __init__(self, drive: Drive, previous: Drive) -> None:
+        self.current = drive
+        self.previous = previous
         self.submit = drive.submit
         self.open_stage = drive.open_stage
         self.report_bad_shard = drive.report_bad_shard
@@ -31,22 +31,22 @@ class SucceedingDrive:
     @property
     def drive_id(self) -> DriveId:
         """See Drive."""
-        return self.successor.drive_id
+        return self.current.drive_id
 
     @property
     def state(self) -> DriveState:
         """See Drive."""
-        return self.successor.state
+        return self.current.state
 
     @property
     def inflow(self) -> Inflow | None:
         """See Drive."""
-        return self.successor.inflow
+        return self.current.inflow
 
     @property
     def cost(self) -> float:
         """See Drive."""
-        return self.successor.cost
+        return self.current.cost
 
     async def read_blocks(
         self,
@@ -65,21 +65,21 @@ class SucceedingDrive:
     async def _read(self, read: Callable[[Drive], Awaitable[_T]]) -> _T:
         """Reads from the new drive, falling back to the previous one. If both fail, raises the new drive's error."""
         try:
-            return await read(self.successor)
+            return await read(self.current)
         except DriveError:
-            if self.former.state in SERVING_FILES:
+            if self.previous.state in SERVING_FILES:
                 with suppress(DriveError):
-                    return await read(self.former)
+                    return await read(self.previous)
             raise
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """See Drive."""
-        return await self.successor.stat_shard(data_id, position)
+        return await self.current.stat_shard(data_id, position)
 
     async def check_references(self, checks: Sequence[ReferenceCheck]) -> None:
         """See Drive."""
-        await self.successor.check_references(checks)
+        await self.current.check_references(checks)
 
     async def status(self) -> DriveStatus:
         """See Drive."""
-        return await self.successor.status()
+        return await self.current.status()

@@ -148,12 +148,12 @@ class BackgroundSwitch:
         return _REQUEST_BYTES * self.fair_window
 
     def _size_window(self) -> float:
-        """Returns the weight of the work that may be in flight, in bytes.
+        """Returns the weight of the repairs or recodings that may be in flight, in bytes.
 
         The window is full while no client waits, and shrinks with the contention, but not below the fair share.
         """
-        unused = _FULL_WINDOW * (1 - self.contention)
-        return _REQUEST_BYTES * max(unused, self.fair_window, _LEAST_WINDOW)
+        left_by_clients = _FULL_WINDOW * (1 - self.contention)
+        return _REQUEST_BYTES * max(left_by_clients, self.fair_window, _LEAST_WINDOW)
 
     @property
     def is_repairing(self) -> bool:

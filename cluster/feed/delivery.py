@@ -110,14 +110,15 @@ class QueueDelivery:
         search is not repeated until the consumer has had a segment, so that an unused feed costs nothing.
         """
         while True:
-            for row in await self._find_queues():
-                # The queue may hold segments of both kinds, so both cursors start at its first one.
-                self.add_segment(row, is_deferred=False)
-                self.add_segment(row, is_deferred=True)
+            for segment in await self._find_first_segments():
+                # A queue has one cursor for fresh segments, and one for those that the consumer has deferred (see
+                # _Progress). It may hold either kind, so both cursors start at its first segment.
+                self.add_segment(segment, is_deferred=False)
+                self.add_segment(segment, is_deferred=True)
             await self._is_used.wait()
             await trio.sleep(self._settings.rescan_seconds)
 
-    async def _find_queues(self) -> Sequence[RowKey]:
+    async def _find_first_segments(self) -> Sequence[RowKey]:
         """Returns the first segment of each queue, and retries for as long as the drives do not answer."""
         while True:
             try:

@@ -49,7 +49,7 @@ _Work: TypeAlias = Callable[[_T], Awaitable[bool | None]]
 
 
 class Copier(msgspec.Struct, frozen=True):
-    """Copies rows between the drives of one key space.
+    """Sends the requests of background work to the drives of one key space, and copies rows between them.
 
     It has no state, and uses the layout that is current at each call. A request times out after
     `settings.round_seconds`.

@@ -236,7 +236,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return by_drive
 
     def positions_of(self, drive: DriveId) -> Sequence[tuple[Partition, int]]:
-        """Returns the partition and number of each position that names a drive, also as its learner or predecessor."""
+        """Returns the partition and number of each position that names a drive, also as learner or previous drive."""
         return self._by_drive.get(drive, ())
 
     @cached_property

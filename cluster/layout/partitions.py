@@ -39,9 +39,9 @@ class DriveRef(msgspec.Struct, frozen=True, array_like=True):
 class Position(msgspec.Struct, frozen=True, array_like=True):
     """One position of a partition, and the drive that holds it.
 
-    While the position changes drives, `learner` is the designated successor, which holds nothing until a handover
-    begins. `previous` is the last drive that voted at this position. It is a source of rows until the new drive votes,
-    and of shards until the new drive's data is complete.
+    While the position changes drives, `learner` is the drive that will take it over. It holds nothing until a
+    handover begins. `previous` is the last drive that voted at this position. It is a source of rows until the new
+    drive votes, and of shards until the new drive's data is complete.
     """
 
     drive: DriveId
@@ -60,7 +60,9 @@ class Position(msgspec.Struct, frozen=True, array_like=True):
     # `previous` ("switched") in this position.
     handover: Literal["", "copying", "switched"] = ""
     handover_since: int = 0  # the epoch in which that step began
-    floor_ms: int = 0  # hybrid time; the drive that last handed over has promised nothing above it
+    # In hybrid time. The drive that last handed over has promised nothing above it. A finished handover always sets it
+    # above 0, so it also tells a handover from a rebuild (see `was_handed_over`).
+    floor_ms: int = 0
     has_copied: bool = False  # the drive has the rows that the partition's Resize needs of it
 
     @property

@@ -54,7 +54,7 @@ class Members:
         return accepted - PositionSet.of([self.handover])
 
     @property
-    def takes_bodies(self) -> bool:
+    def takes_inline(self) -> bool:
         """Whether the drives have enough free space for inline objects.
 
         They do if an accept quorum is not full, and no drive is so full that it lacks space even for records.

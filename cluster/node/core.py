@@ -87,7 +87,7 @@ class Core(Coordinator):
         self.gateways = GatewayGroup(self._describe_node, self._on_heard)
         self._create_guards()
         self.background = self._make_background_control(background or BackgroundSwitch())
-        self.store.context.waits.in_cluster = self._count_all_waiting
+        self.store.context.wait_meter.in_cluster = self._count_all_waiting
         self._create_healing()
         self._create_data_movers()
         self._feed = ChangeFeed(
@@ -247,7 +247,7 @@ class Core(Coordinator):
 
     def _count_waiting(self) -> float:
         """Returns the average number of client requests that are waiting in the processes of this node."""
-        return self.store.context.waits.average() + self.gateways.count_waiting()
+        return self.store.context.wait_meter.average() + self.gateways.count_waiting()
 
     def _count_all_waiting(self) -> float:
         """Returns the average number of client requests that are waiting on all nodes that are up."""

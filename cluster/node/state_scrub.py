@@ -50,7 +50,12 @@ class StateScrub:
                 await switch.sleep(seconds_until_window)
 
     async def scrub(self, *, creates_mirror: bool = False) -> None:
-        """Makes one pass, and logs what it finds."""
+        """Checks each state file and its copy in the mirror directory, and repairs either from the other.
+
+        It logs the damage that is new, and keeps in `unrepaired` what an obstacle has kept it from repairing. With
+        `creates_mirror`, it first creates the mirror directory if that is missing. The pass at startup only
+        repairs the files before they are read, and leaves that to `run`.
+        """
         work = partial(self._scrub, creates_mirror=creates_mirror)
         damages, device = await trio.to_thread.run_sync(work, abandon_on_cancel=True)
         for damage in damages:

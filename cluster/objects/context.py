@@ -56,7 +56,8 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     records: RecordCache
     quotas: Quotas
     stop_notices: StopNotices
-    waits: ClientWaits = msgspec.field(default_factory=ClientWaits)
+    # Counts the requests that are inside `with wait_meter`, so that background work yields to them. It never blocks.
+    wait_meter: ClientWaits = msgspec.field(default_factory=ClientWaits)
     tiers: Tiers = msgspec.field(default_factory=Tiers)
     imports: ImportSource = msgspec.field(default_factory=ImportSource)
     part_indexes: SizedCache[tuple[RowKey, BodyId], PartIndex[Part]] = msgspec.field(

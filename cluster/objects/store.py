@@ -155,8 +155,8 @@ class ObjectStore:
         **kwargs: P.kwargs,
     ) -> _T:
         """Calls `operation(context, bucket, ...)`, and again with the current bucket if the drives find it outdated."""
-        await self.context.waits.note_request()
-        with self.context.waits:
+        await self.context.wait_meter.note_request()
+        with self.context.wait_meter:
             return await self._buckets.retry_after_fence(
                 bucket, lambda current: operation(self.context, current, *args, **kwargs)
             )
@@ -322,6 +322,7 @@ class ObjectStore:
         """See Objects."""
         if (pending := self.context.imports.keys) is not None:
             await pending.import_key(bucket, key)
+        # A body can be read only once, so `_run` must not repeat this. `put_body` repeats only the commit.
         return await put_body(self.context, bucket, key, request)
 
     async def get(

@@ -340,7 +340,10 @@ class RowPage(Wire, frozen=True, tag=19):
 
 
 class MissingShard(NamedTuple):
-    """An entry of the repair queue: a body whose shard the drive lacks, and the register that refers to it."""
+    """Names a drive's shard by its body, and by the register that refers to that body.
+
+    It is usually an entry of the repair queue. In the reply to ListShards, however, it is a shard that the drive has.
+    """
 
     data_id: WireDataId
     owner: WireRow
@@ -348,7 +351,7 @@ class MissingShard(NamedTuple):
 
 
 class MissingShardPage(Wire, frozen=True, tag=20):
-    """The reply to ListMissingShards and ListShards.
+    """The reply to ListMissingShards, with shards that a drive lacks, and to ListShards, with shards that it has.
 
     `next` is where the next page starts, or None after the last page.
     """

@@ -68,7 +68,8 @@ class Part(PartOutline, frozen=True):
     k: int  # data shards
     m: int  # parity shards
     block: int  # bytes of a block: the unit of coding and of CRC
-    staged: int  # the shards that were durable at the commit, as the bitmap of a PositionSet
+    # The positions whose shards were staged (durable) when the commit began, as the bitmap of a PositionSet.
+    staged: int
     digest_root: bytes  # XXH3-128 over the list of stripe digests
     shared: SharedBody | None = None
 
@@ -122,8 +123,8 @@ class VersionOutline(_Record, frozen=True):
 class Version(VersionOutline, frozen=True):
     """One version of a key, or a delete marker. It has either `body` or `parts`, or neither if it has no data."""
 
-    body: BodyRef | None = None
-    parts: tuple[Part, ...] = ()
+    body: BodyRef | None = None  # bytes that are stored inline, beside the record
+    parts: tuple[Part, ...] = ()  # data in shards; an object from a plain PUT has one part
     upload_id: UploadId | None = None  # the multipart upload that created the version
     # The latest Last-Modified of an earlier version of the key, if a wrong clock put that date after this write.
     misdated_ms: int = 0

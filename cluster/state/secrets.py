@@ -36,7 +36,11 @@ ALLOW_WELL_KNOWN = "STORECTL_ACCESS_ALLOW_WELL_KNOWN_KEYS=true"
 
 @attrs.frozen(kw_only=True)
 class KeyPair:
-    """An access key and its secret key. `repr` does not show the secret."""
+    """An access key and its secret key. `repr` does not show the secret.
+
+    It also carries any other secret that is to be sealed, such as a password hash or an encryption key. `access_key` is
+    then a label that says what the secret is for.
+    """
 
     access_key: str
     secret_key: str = attrs.field(repr=False)
@@ -158,7 +162,11 @@ def seal(pair: KeyPair, key: bytes, rng: Random) -> bytes:
 
 
 def unseal(document: bytes, key: bytes) -> KeyPair:
-    """Decrypts a document from `seal`. Raises SealedError if the key is wrong or the document is malformed."""
+    """Decrypts a document from `seal`, and returns the secret with its label as `secret_key` and `access_key`.
+
+    The secret may be of any kind (see KeyPair), and the document may come from a register or a file. `key` is the one
+    that sealed it, usually the master key. Raises SealedError if the key is wrong or the document is malformed.
+    """
     try:
         fields = json.loads(document)
         access = fields["access_key"]

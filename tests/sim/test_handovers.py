@@ -295,7 +295,7 @@ def ignoring_moved_shards():
 
 @contextmanager
 def completing_at_once():
-    with without(Completion, "_drop_lacking"), not_comparing_shards():
+    with without(Completion, "_discard_incomplete_candidates"), not_comparing_shards():
         yield
 
 

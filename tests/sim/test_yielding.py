@@ -34,8 +34,8 @@ def test_a_request_that_waits_for_its_client_is_no_contention():
     async def work(store, bucket):
         request = put_request((1, MI), Random(1))
         await store.put(bucket, b"key", replace(request, source=Slow(content((1, MI)), 0, MI // 3)))
-        assert 0 < store.context.waits.average() < LIGHT_WAITING
+        assert 0 < store.context.wait_meter.average() < LIGHT_WAITING
         await take_slowly(store, bucket, MI, MI // 3)
-        assert store.context.waits.average() < LIGHT_WAITING
+        assert store.context.wait_meter.average() < LIGHT_WAITING
 
     run(work, nodes=1)

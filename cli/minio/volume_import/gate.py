@@ -42,7 +42,7 @@ class _Gate:
         """Gives a key of MinIO's its record, unless it has one or the bucket needs no import."""
         if keys := await self._open(bucket):
             # If the bucket is gone, the operation itself finds that out.
-            with suppress(StaleBucketError), self._context.waits:
+            with suppress(StaleBucketError), self._context.wait_meter:
                 await keys.import_key(key.decode(errors="replace"))
 
     async def import_page(
@@ -67,7 +67,7 @@ class _Gate:
                 keys, attrs.evolve(query, limit=query.limit + attempt), frontier
             )
             try:
-                with self._context.waits:
+                with self._context.wait_meter:
                     await imported.advance()
             except StaleBucketError:  # the listing itself finds out that the bucket is gone
                 return await list_page()

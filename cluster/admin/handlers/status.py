@@ -145,7 +145,7 @@ async def _search_unreadable(node: Node, remaining: RemainingTolerance) -> _Unre
     """
     if remaining.read_drives == -1:  # reads fail anyway
         return [], False
-    with_shards = remaining.read_drives is None or bool(node.core.repair.count.lost)
+    with_shards = remaining.read_drives is None or bool(node.core.repair.count.unrepairable)
     return await find_unreadable(node.core, _SEARCH_SECONDS, with_shards=with_shards)
 
 

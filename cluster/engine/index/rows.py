@@ -85,10 +85,10 @@ class Batch:
     uploads: dict[RowKey, bool] = attrs.field(factory=dict)
     shards: list[ShardRow] = attrs.field(factory=list)
     drop_shards: list[tuple[DataId, int]] = attrs.field(factory=list)
-    # Repair queue entries as (owner, reason); None deletes the entry.
-    heal: dict[tuple[DataId, int], tuple[RowKey, str] | None] = attrs.field(factory=dict)
-    # Shards to queue for repair unless they are present.
-    repair: dict[tuple[DataId, int], RowKey] = attrs.field(factory=dict)
+    # Changes to the repair queue (the table `heal`). A pair of owner and reason sets an entry, and None deletes it.
+    repair_entries: dict[tuple[DataId, int], tuple[RowKey, str] | None] = attrs.field(factory=dict)
+    # Shards to add to the same queue, each with its owner, unless the drive stores them.
+    repair_if_absent: dict[tuple[DataId, int], RowKey] = attrs.field(factory=dict)
     moving: set[tuple[DataId, int]] = attrs.field(factory=set)  # those of them that get MOVING
     hints: dict[RowKey, int] = attrs.field(factory=dict)  # 0: delete
     garbage: dict[DataId, int] = attrs.field(factory=dict)
@@ -117,7 +117,7 @@ class Batch:
     @property
     def brings_work(self) -> bool:
         """Whether the batch may add repair queue entries, garbage or reference checks."""
-        return bool(self.repair or self.heal or self.garbage or self.checks)
+        return bool(self.repair_if_absent or self.repair_entries or self.garbage or self.checks)
 
     def delete_head(self, row: RowKey) -> None:
         """Deletes a register's row together with its hint and its entry in the upload table."""

@@ -248,10 +248,10 @@ def _list_shard_changes(batch: Batch) -> Iterator[Change]:
         )
     for data_id, position in batch.drop_shards:
         yield _DROP_SHARD, data_id, position
-    for shard, owner in batch.repair.items():
+    for shard, owner in batch.repair_if_absent.items():
         reason = MOVING if shard in batch.moving else NOT_STAGED
         yield _PUT_MISSING, *shard, owner, reason
-    for (data_id, position), owner_and_reason in batch.heal.items():
+    for (data_id, position), owner_and_reason in batch.repair_entries.items():
         if owner_and_reason is None:
             yield _DROP_HEAL, data_id, position
         else:

@@ -126,7 +126,8 @@ class LocalMedium:
     def _examine_journal(self) -> _Finding:
         """Checks the next piece of the journal, and at its end that the index has not lost rows.
 
-        The journal's scrub keeps its own position, so the offset in the finding only says that it continues.
+        The journal's scrub keeps its own position, so the offset in the finding only says that it continues. Lost rows
+        are not a finding, but raise apsw.Error.
         """
         size, damage = self._journal.step()
         if damage is not None:

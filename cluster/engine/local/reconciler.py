@@ -34,7 +34,7 @@ from cluster.engine.local.shards.files import (
 from cluster.engine.rows.shards import ShardKey, ShardRows
 
 _FILES_AT_A_TIME = 256
-_MAX_WANTED = 4096  # shards that wait to be reconciled ahead of the scan
+_MAX_ASKED_AHEAD = 4096  # shards that wait to be reconciled ahead of the scan
 _MAX_KEPT = 4096  # further incomplete files are left to the scan after the next crash
 _KEPT_SECONDS = 10.0  # interval at which the kept files are reviewed
 _SAVE_SECONDS = 10.0  # interval at which progress is saved
@@ -62,7 +62,12 @@ class Reconciler:
         throttle: Throttle,
         knows_its_shards: Callable[[], bool],
     ) -> None:
-        """`begin_at` is the first directory to scan. `writing` holds the shards whose files are being changed."""
+        """Prepares a scan that begins at the shard directory with the number `begin_at`.
+
+        `writing` holds the shards whose files are being changed. `knows_its_shards` returns whether every shard that a
+        record needs from this drive has a row or is in the repair queue. Until then, an incomplete file is kept even if
+        the index does not mention it.
+        """
         self._root = root
         self._cluster = cluster
         self._rows = rows
@@ -72,11 +77,11 @@ class Reconciler:
         self._writing = writing
         self._knows_its_shards = knows_its_shards
         self._kept: set[ShardKey] = set()  # incomplete files that may still be needed
-        self._directory = begin_at
+        self._next_directory = begin_at  # the first that the scan has not finished
         self._saved_at = trio.current_time()
         self._throttle = throttle
         self._running = trio.CancelScope()
-        self._wanted: set[ShardKey] = set()
+        self._asked_ahead: set[ShardKey] = set()  # to reconcile before their turn; see `advance`
         self.abandoned: set[ShardKey] = set()  # by a gateway that has died, and not reconciled yet
         self._has_abandoned = trio.lowlevel.ParkingLot()
 
@@ -87,20 +92,20 @@ class Reconciler:
 
     def advance(self, data: Sequence[DataId], position: int) -> None:
         """Reconciles these shards ahead of the scan. Without their rows, their bodies would seem to be lost."""
-        if self._directory < FANOUT and len(self._wanted) < _MAX_WANTED:
-            self._wanted.update((data_id, position) for data_id in data)
+        if self._next_directory < FANOUT and len(self._asked_ahead) < _MAX_ASKED_AHEAD:
+            self._asked_ahead.update((data_id, position) for data_id in data)
 
     def restart(self) -> None:
         """Begins the scan again, because the index has lost rows of shards. A running call of `run` returns."""
         self._running.cancel()
-        self._directory = 0
+        self._next_directory = 0
         self._commits.batch.ctl[RECONCILED] = b"0"
         self._commits.schedule()
 
     def is_ahead(self, shard: ShardKey) -> bool:
         """Returns whether the scan has yet to finish the directory of a shard."""
         data_id, _ = shard
-        return shard_directory_of(data_id) >= self._directory and shard not in self._kept
+        return shard_directory_of(data_id) >= self._next_directory and shard not in self._kept
 
     async def run(self) -> None:
         """Reconciles the remaining directories and then each file that is abandoned.
@@ -116,20 +121,23 @@ class Reconciler:
 
         Before each step, it handles the shards that `advance` has asked for.
         """
-        while self._directory < FANOUT:
-            files = list_directory(self._root, self._directory)
+        while self._next_directory < FANOUT:
+            files = list_directory(self._root, self._next_directory)
             while listed := await self._threads.run(partial(self._list_next, files)):
                 begun = trio.current_time()
-                wanted = self._wanted
-                self._wanted = set()
-                ahead = [(*shard, shard_path(self._root, *shard)) for shard in wanted]
+                asked = self._asked_ahead
+                self._asked_ahead = set()
+                ahead = [(*shard, shard_path(self._root, *shard)) for shard in asked]
                 await self._reconcile(ahead)
                 await self._reconcile(listed)
                 await self._throttle.pause(Priority.CLEANUP, begun)
             await self._commits.committed(self._commits.newest)  # `is_ahead` relies on the rows
             await trio.lowlevel.checkpoint_if_cancelled()
-            self._directory += 1
-            if self._directory == FANOUT or trio.current_time() > self._saved_at + _SAVE_SECONDS:
+            self._next_directory += 1
+            if (
+                self._next_directory == FANOUT
+                or trio.current_time() > self._saved_at + _SAVE_SECONDS
+            ):
                 self._save()
 
     async def _follow_abandoned(self) -> None:
@@ -146,7 +154,9 @@ class Reconciler:
     def _save(self) -> None:
         """Stores the directory at which a restart resumes the scan, early enough to find the kept files again."""
         self._saved_at = trio.current_time()
-        first = min([self._directory, *(shard_directory_of(data_id) for data_id, _ in self._kept)])
+        first = min(
+            [self._next_directory, *(shard_directory_of(data_id) for data_id, _ in self._kept)]
+        )
         self._commits.batch.ctl[RECONCILED] = b"%d" % first
         self._commits.schedule()
 

@@ -141,7 +141,7 @@ class PartitionCleanup:
             return
         for shard in removed:
             if holdings.keeps_shard(shard.owner, shard.position):
-                self._commits.batch.repair[shard.data_id, shard.position] = shard.owner
+                self._commits.batch.repair_if_absent[shard.data_id, shard.position] = shard.owner
                 self._commits.schedule()
 
     async def _drop_repairs(self, after: DataId) -> DataId | None:

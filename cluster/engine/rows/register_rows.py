@@ -50,7 +50,7 @@ from cluster.register.messages import (
 from cluster.register.records import BOTTOM, KeyState, Register, encode_state
 from cluster.register.shared import is_shared
 
-LOST = Failed("the drive failed before the write was durable")
+NOT_DURABLE = Failed("the drive failed before the write was durable")
 
 
 class RegisterRows:
@@ -264,11 +264,11 @@ class RegisterRows:
         A drive that has failed always replies with an error, even about rows that are durable.
         """
         if self._commits.failed:
-            reply(LOST)
+            reply(NOT_DURABLE)
         elif seq <= self._commits.durable:
             reply(answer)
         else:
-            self._commits.when_durable(seq, lambda ok: reply(answer if ok else LOST))
+            self._commits.when_durable(seq, lambda ok: reply(answer if ok else NOT_DURABLE))
 
     def with_stored_flags(self, read: Callable[[], Withdraw | None], reply: ReplyTo) -> Withdraw:
         """Calls `read` once all states accepted so far, and their chosen flags, are in the index.
@@ -284,7 +284,7 @@ class RegisterRows:
             if is_durable and is_wanted:
                 withdraw_read = read()
             else:
-                reply(Failed(WITHDRAWN) if is_durable else LOST)
+                reply(Failed(WITHDRAWN) if is_durable else NOT_DURABLE)
 
         def withdraw() -> None:
             nonlocal is_wanted
@@ -389,7 +389,7 @@ class RegisterRows:
             self.outdated.note_arrival()
         # These are the parts whose shards the drive may lack.
         for part in write.repair:
-            batch.repair[part.data_id, write.holding.position] = owner_row(key)
+            batch.repair_if_absent[part.data_id, write.holding.position] = owner_row(key)
             if write.holding.role is DriveRole.LEARNER:
                 batch.moving.add((part.data_id, write.holding.position))
 

@@ -21,7 +21,7 @@ from cluster.engine.rows.layout_copy import LayoutCopy
 from cluster.engine.rows.listing_pages import ListingPages
 from cluster.engine.rows.lost_rows import LostRows
 from cluster.engine.rows.queues.repair_queue import RepairQueue, RepairRequest
-from cluster.engine.rows.register_rows import LOST, RegisterRows
+from cluster.engine.rows.register_rows import NOT_DURABLE, RegisterRows
 from cluster.engine.rows.scan_cursors import ScanCursors
 from cluster.engine.rows.small_shards import SmallShards
 from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
@@ -318,11 +318,14 @@ class Registers:
     def _fence(self, request: Fence, reply: ReplyTo) -> None:
         """Raises the epoch below which a bucket's requests are refused, or marks it as deleted, and replies durably."""
         if self._acceptor.fence(request):
-            epoch = self._acceptor.control.fences[request.bucket]
-            self._commits.batch.fences[request.bucket] = (epoch, request.dead)
+            bucket_epoch = self._acceptor.control.fences[request.bucket]
+            self._commits.batch.fences[request.bucket] = (bucket_epoch, request.dead)
             self._commits.schedule()
+        layout_epoch = request.epoch  # 0 if the sender does not ask for a vote
         # A drive without a vote stores the fence too, but must not count towards the sender's quorum.
-        refusal = self._acceptor.check_vote(request.epoch) if request.epoch else None
+        refusal = self._acceptor.check_vote(layout_epoch) if layout_epoch else None
         vote = refusal or Done()
         # An earlier fence may not be durable yet.
-        self._commits.when_durable(self._commits.newest, lambda ok: reply(vote if ok else LOST))
+        self._commits.when_durable(
+            self._commits.newest, lambda ok: reply(vote if ok else NOT_DURABLE)
+        )

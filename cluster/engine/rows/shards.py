@@ -139,13 +139,15 @@ class ShardRows:
         batch = self._commits.batch
         batch.shards.append(row)
         self._registers.rows.unreferenced.note_stored(row.data_id)
-        batch.heal[row.data_id, row.position] = (row.owner, corruption) if corruption else None
+        batch.repair_entries[row.data_id, row.position] = (
+            (row.owner, corruption) if corruption else None
+        )
 
     def withdraw(self, row: ShardRow, reason: str) -> None:
         """Deletes a shard's row in the open batch, and queues the shard for repair."""
         batch = self._commits.batch
         batch.drop_shards.append((row.data_id, row.position))
-        batch.heal[row.data_id, row.position] = (row.owner, reason)
+        batch.repair_entries[row.data_id, row.position] = (row.owner, reason)
         if row.body is not None:
             batch.drop_bodies.add(row.body)
         self._commits.schedule()
@@ -166,12 +168,12 @@ class ShardRows:
             if reason == ROW_CORRUPT:
                 self._registers.rows.on_corrupt()
             self.on_damage(reason)
-            self._commits.batch.heal[shard] = (header.owner, reason)
+            self._commits.batch.repair_entries[shard] = (header.owner, reason)
             self._commits.schedule()
 
     def add_lacking(self, data_id: DataId, owner: RowKey, position: int) -> None:
         """Queues a shard for repair, unless it is present when the batch is committed."""
-        self._commits.batch.repair[data_id, position] = owner
+        self._commits.batch.repair_if_absent[data_id, position] = owner
         self._commits.schedule()
 
     async def count_missing_shards(self, without: Collection[DataId]) -> tuple[int, Backlog]:
@@ -342,7 +344,7 @@ class ShardRows:
         for shard in shards:
             _COLLECTED.add(shard.payload_bytes)
             batch.drop_shards.append((shard.data_id, shard.position))
-            batch.heal[shard.data_id, shard.position] = None
+            batch.repair_entries[shard.data_id, shard.position] = None
             if shard.body is not None:
                 batch.drop_bodies.add(shard.body)
         seq = self._commits.seq

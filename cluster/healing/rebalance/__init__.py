@@ -3,6 +3,8 @@
 The nodes coordinate only through the layout. Each step is a compare-and-set that begins a new epoch, and
 cluster.topology.changes defines when it is safe. When a drive is added or retired, this happens:
 
+0. A new node is first admitted by cluster.node.join.member, which adds it to the layout as a member without drives.
+   The node then reports its drives.
 1. The `rebalancer`, on the first reachable node, lists a new drive with the size that `inventory` has measured. It then
    runs the planner, which names a learner for each position that should move.
 2. `next_steps` chooses a wave of these moves, and the rebalancer begins a handover for each. An ACCEPT now also
@@ -16,6 +18,6 @@ A dead drive cannot hand anything over. `absences` decides when it has been away
 other drives can replace it. Its positions are then given to new drives all at once. These copy the rows from a read
 quorum before they vote, and their shards are rebuilt from parity.
 
-`code_changes` takes a change of the erasure code through its steps on behalf of the rebalancer. `system_spreading` spreads
-the system set over more machines, and `progress` publishes how far the moves have come.
+`code_changes` takes a change of the erasure code through its steps on behalf of the rebalancer. `system_spreading`
+spreads the system set over more machines, and `progress` publishes how far the moves have come.
 """

@@ -47,8 +47,11 @@ from cluster.topology.layout_drives import LayoutDrives
 PAGES = 8  # copied per drive and step; bounds how long other drives and newer layouts wait
 
 
-class Rebuild(msgspec.Struct, frozen=True):
-    """A position whose new drive is still copying its rows. It needs the rows of `needed` of its `sources`."""
+class RowCopy(msgspec.Struct, frozen=True):
+    """The copying of a position's rows to its new drive, for a handover, a rebuild or a resize.
+
+    It is done when the drive has the rows of `needed` of its `sources`.
+    """
 
     target: PositionRef
     drive: DriveRef
@@ -57,24 +60,26 @@ class Rebuild(msgspec.Struct, frozen=True):
     needed: int
 
 
-def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
+def row_copies_of(layout: Layout, node: NodeId) -> list[RowCopy]:
     """Lists the positions that are being rebuilt on a node's drives, handed over to them, or resized."""
-    rebuilds = _list_resizes(layout, node)
+    row_copies = _list_resizes(layout, node)
     for target, position in list_moving(layout):
         learner = position.learner
         if position.handover == "copying" and learner is not None and learner.node == node:
-            rebuilds.append(Rebuild(target, learner, position.handover_since, {position.ref: 0}, 1))
+            row_copies.append(
+                RowCopy(target, learner, position.handover_since, {position.ref: 0}, 1)
+            )
         elif not position.voting and position.node == node and position.recovery != "lost":
             sources, needed = _find_sources(layout.partition(target.partition), target.position)
-            rebuilds.append(Rebuild(target, position.ref, position.since, sources, needed))
-    return rebuilds
+            row_copies.append(RowCopy(target, position.ref, position.since, sources, needed))
+    return row_copies
 
 
-def _list_resizes(layout: Layout, node: NodeId) -> list[Rebuild]:
+def _list_resizes(layout: Layout, node: NodeId) -> list[RowCopy]:
     """Lists the positions on a node's drives that need rows because a change of the code resizes their partition."""
     if layout.code_change is None:
         return []
-    rebuilds = []
+    row_copies = []
     for partition in layout.partitions:
         for number in resize.list_receivers(partition):
             position = partition.positions[number]
@@ -82,14 +87,14 @@ def _list_resizes(layout: Layout, node: NodeId) -> list[Rebuild]:
                 refs, needed = resize.find_sources(partition, number)
                 target = PositionRef(partition.id, number)
                 sources = dict.fromkeys(refs, 0)
-                rebuilds.append(
-                    Rebuild(target, position.ref, partition.resize.since, sources, needed)
+                row_copies.append(
+                    RowCopy(target, position.ref, partition.resize.since, sources, needed)
                 )
-    return rebuilds
+    return row_copies
 
 
 def _find_sources(partition: Partition, number: int) -> tuple[dict[DriveRef, int], int]:
-    """Returns `Rebuild.sources` and `Rebuild.needed` for a position that is rebuilt without a handover."""
+    """Returns `RowCopy.sources` and `RowCopy.needed` for a position that is rebuilt without a handover."""
     position = partition.positions[number]
     # A refilling drive is a source from the epoch in which it got its position.
     since = {member.ref: max(member.since, member.vote_since) for member in partition.positions}
@@ -104,7 +109,7 @@ def _find_sources(partition: Partition, number: int) -> tuple[dict[DriveRef, int
 
 
 def _give_vote(
-    layout: Layout, target: PositionRef, *, rebuild: Rebuild, evidence: Evidence
+    layout: Layout, target: PositionRef, *, row_copy: RowCopy, evidence: Evidence
 ) -> Position:
     """Returns a position after the step that follows the copying of its rows.
 
@@ -112,10 +117,10 @@ def _give_vote(
     """
     position = position_at(layout, target)
     if layout.partition(target.partition).resize is not None:
-        return resize.copied(layout, target, rebuild.since, evidence.synced[rebuild.drive.drive])
+        return resize.copied(layout, target, row_copy.since, evidence.synced[row_copy.drive.drive])
     if position.handover:
-        return switched(layout, target, rebuild.since, evidence.synced[rebuild.drive.drive])
-    if position.since != rebuild.since:
+        return switched(layout, target, row_copy.since, evidence.synced[row_copy.drive.drive])
+    if position.since != row_copy.since:
         raise WrongStepError(f"{target} has been assigned to another drive")
     return activated(layout, target, evidence)
 
@@ -183,70 +188,70 @@ class LayoutChanger:
         """Advances every change for which this node is responsible. What fails is left to the next call."""
         layout = self._agreement.current
         with suppress(ClusterError):  # too early, or no quorum now: the next step tries again
-            await self._rebuild_all(layout)
+            await self._advance_row_copies(layout)
         if system_change_leader(layout, self._is_routable) == self._me:
             with suppress(ClusterError):
                 await self._change_system_set(layout)
         is_over = not (layout.system_next or layout.system_previous)
-        if self._agreement.current is layout and is_over and not rebuilds_of(layout, self._me):
+        if self._agreement.current is layout and is_over and not row_copies_of(layout, self._me):
             self._progress.clear()
 
     # -- a position
 
-    async def _rebuild_all(self, layout: Layout) -> None:
+    async def _advance_row_copies(self, layout: Layout) -> None:
         """Copies some rows to each drive, and lets all positions that have enough take their next step in one epoch."""
-        groups: dict[tuple[DriveRef, KeySpace, int], list[Rebuild]] = {}
+        groups: dict[tuple[DriveRef, KeySpace, int], list[RowCopy]] = {}
         # The positions that a drive got in one epoch are copied together, in one pass over each source.
-        for rebuild in rebuilds_of(layout, self._me):
-            key = (rebuild.drive, KeySpace.of(rebuild.target.partition), rebuild.since)
-            groups.setdefault(key, []).append(rebuild)
-        ready: list[tuple[Rebuild, set[DriveId]]] = []
-        for rebuilds in groups.values():
+        for row_copy in row_copies_of(layout, self._me):
+            key = (row_copy.drive, KeySpace.of(row_copy.target.partition), row_copy.since)
+            groups.setdefault(key, []).append(row_copy)
+        ready: list[tuple[RowCopy, set[DriveId]]] = []
+        for row_copies in groups.values():
             with suppress(ClusterError):
-                ready += await self._rebuild(layout, rebuilds)
+                ready += await self._copy_rows(layout, row_copies)
         if not ready:
             return
-        sources = {ref for rebuild, _ in ready for ref in _drives_of(layout, rebuild.target)}
+        sources = {ref for row_copy, _ in ready for ref in _drives_of(layout, row_copy.target)}
         epochs = await self._ask_epochs(layout, sources)
         gone = self._layout_drives.find_dropped()
         steps = {
-            rebuild.target: partial(
+            row_copy.target: partial(
                 _give_vote,
-                rebuild=rebuild,
-                evidence=Evidence(epochs=epochs, synced={rebuild.drive.drive: synced}, gone=gone),
+                row_copy=row_copy,
+                evidence=Evidence(epochs=epochs, synced={row_copy.drive.drive: synced}, gone=gone),
             )
-            for rebuild, synced in ready
+            for row_copy, synced in ready
         }
         await self._agreement.propose(self._registers, partial(change_positions, steps=steps))
 
-    async def _rebuild(
-        self, layout: Layout, rebuilds: Sequence[Rebuild]
-    ) -> list[tuple[Rebuild, set[DriveId]]]:
+    async def _copy_rows(
+        self, layout: Layout, row_copies: Sequence[RowCopy]
+    ) -> list[tuple[RowCopy, set[DriveId]]]:
         """Continues to copy rows for positions that one drive got in the same epoch.
 
         Returns those that now have the rows of enough sources, each with the sources that were copied completely.
         """
-        drive = self._layout_drives.drive(rebuilds[0].drive)
-        key_space = KeySpace.of(rebuilds[0].target.partition)
-        since = rebuilds[0].since
+        drive = self._layout_drives.drive(row_copies[0].drive)
+        key_space = KeySpace.of(row_copies[0].target.partition)
+        since = row_copies[0].since
         copier = Copier(self._registers, key_space, self._settings)
         report = await copier.ask(drive, ReadHoldings(epoch=layout.epoch))
         if not isinstance(report, HoldingsReport):
             return []
-        partitions = {rebuild.target.partition for rebuild in rebuilds}
+        partitions = {row_copy.target.partition for row_copy in row_copies}
         if layout.system_set in partitions:
             partitions.add(SYSTEM)  # the system registers move with this partition
         # The drive must first delete the rows from an earlier stay, or deleted objects could come back (I31).
         if not partitions.isdisjoint(report.stale):
             return []
-        copied = await self._resume_sync(layout, key_space, drive, rebuilds, since)
+        copied = await self._resume_sync(layout, key_space, drive, row_copies, since)
         ready = []
-        for rebuild in rebuilds:
-            synced = copied & {ref.drive for ref in rebuild.sources}
-            if rebuild.target.partition == layout.system_set:
-                synced &= await self._resume_sync(layout, KeySpace.SYSTEM, drive, [rebuild], since)
-            if len(synced) >= rebuild.needed:
-                ready.append((rebuild, synced))
+        for row_copy in row_copies:
+            synced = copied & {ref.drive for ref in row_copy.sources}
+            if row_copy.target.partition == layout.system_set:
+                synced &= await self._resume_sync(layout, KeySpace.SYSTEM, drive, [row_copy], since)
+            if len(synced) >= row_copy.needed:
+                ready.append((row_copy, synced))
         return ready
 
     async def _resume_sync(
@@ -254,13 +259,13 @@ class LayoutChanger:
         layout: Layout,
         key_space: KeySpace,
         drive: Drive,
-        rebuilds: Sequence[Rebuild],
+        row_copies: Sequence[RowCopy],
         since: int,
     ) -> set[DriveId]:
         """Copies the next pages of rows to a drive of this node, and returns the sources that are copied completely.
 
         Unlike `_sync`, it stores the progress on the drive, so that a restart does not undo it. `since` is the epoch in
-        which the `rebuilds` began. Raises UnavailableError if the drive is out of service.
+        which the `row_copies` began. Raises UnavailableError if the drive is out of service.
         """
         key = (drive.drive_id, key_space, since)
         hosted = self._own().get(drive.drive_id)
@@ -270,12 +275,12 @@ class LayoutChanger:
         if key not in self._progress:
             self._progress[key] = await self._load_progress(checkpoints, key_space, since)
         progress = self._progress[key]
-        sources = tuple(dict.fromkeys(ref for rebuild in rebuilds for ref in rebuild.sources))
+        sources = tuple(dict.fromkeys(ref for row_copy in row_copies for ref in row_copy.sources))
         if key_space is KeySpace.OBJECTS:
             for ref in sources:
-                served = [rebuild for rebuild in rebuilds if ref in rebuild.sources]
-                partitions = [rebuild.target.partition for rebuild in served]
-                votes_since = max(rebuild.sources[ref] for rebuild in served)
+                served = [row_copy for row_copy in row_copies if ref in row_copy.sources]
+                partitions = [row_copy.target.partition for row_copy in served]
+                votes_since = max(row_copy.sources[ref] for row_copy in served)
                 progress.request_from(ref.drive, partitions, votes_since)
         progress.mask = layout.mask
         pages = progress.pages
@@ -299,7 +304,10 @@ class LayoutChanger:
     async def _sync(
         self, key_space: KeySpace, drive: Drive, sources: tuple[DriveRef, ...], since: int
     ) -> set[DriveId]:
-        """Copies the next pages of rows to a drive, and returns the sources that have been copied completely."""
+        """Copies the next pages of rows to a drive, and returns the sources that have been copied completely.
+
+        The progress is kept only in memory, so the copy begins again after a restart.
+        """
         key = (drive.drive_id, key_space, since)
         progress = self._progress.setdefault(key, SyncProgress(since))
         copier = Copier(self._registers, key_space, self._settings)

@@ -95,8 +95,8 @@ class Recoder:
         switch: BackgroundSwitch,
     ) -> None:
         # The recoder reads and writes as clients do. It must not yield to its own waits.
-        self._context = msgspec.structs.replace(context, waits=ClientWaits())
-        self._context.waits.in_cluster = context.waits.in_cluster
+        self._context = msgspec.structs.replace(context, wait_meter=ClientWaits())
+        self._context.wait_meter.in_cluster = context.wait_meter.in_cluster
         self._own = own
         self._settings = settings
         self._switch = switch

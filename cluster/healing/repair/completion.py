@@ -173,7 +173,7 @@ class Completion:
         candidates = {target.partition: target for target in positions}
         if any(position.was_handed_over for position in positions.values()):
             # This is asked twice, because a drive that is still copying shards need not search all hints.
-            await self._drop_lacking(copier, drive, candidates, unreferenced)
+            await self._discard_incomplete_candidates(copier, drive, candidates, unreferenced)
             peers = [peer for peer in copier.peers_of(drive.drive_id) if peer.state in ANSWERING]
             if not candidates or await find_missed_rows(copier, drive, peers):
                 return []
@@ -181,7 +181,7 @@ class Completion:
         # An undecided reference check may yet add a shard to the repair queue.
         if drive.reference_checks is None or await drive.reference_checks.has_undecided():
             return []
-        await self._drop_lacking(copier, drive, candidates, unreferenced)
+        await self._discard_incomplete_candidates(copier, drive, candidates, unreferenced)
         return [] if _has_lost_ranges(drive) else list(candidates.values())
 
     async def _compare_with_previous(
@@ -291,7 +291,7 @@ class Completion:
         source.report_bad_shard(header, "every copy of its record is corrupt")
         return False
 
-    async def _drop_lacking(
+    async def _discard_incomplete_candidates(
         self,
         copier: Copier,
         drive: Drive,

@@ -73,7 +73,7 @@ class DamagedBody:
             size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk
         )
         self._sources = [
-            (drive.successor, drive.former) if isinstance(drive, SucceedingDrive) else (drive,)
+            (drive.current, drive.previous) if isinstance(drive, SucceedingDrive) else (drive,)
             for drive in context.drives_for(owner)[: part.k + part.m]
         ]
         self._written_off = written_off

@@ -55,8 +55,10 @@ async def has_exposed_body(
             return
         holders = drives_of(body.partition)[: part.k + part.m]
         intact = body.count_intact(part)
-        formers = [drive.former for drive in holders if isinstance(drive, SucceedingDrive)]
-        leaving = [drive for drive in (*holders, *formers) if drive.drive_id in stopping]
+        previous_drives = [
+            drive.previous for drive in holders if isinstance(drive, SucceedingDrive)
+        ]
+        leaving = [drive for drive in (*holders, *previous_drives) if drive.drive_id in stopping]
         if intact >= part.k:
             return
         # A body that is already unreadable must not block the restart of every node.

@@ -50,7 +50,7 @@ _Rebuilt: TypeAlias = tuple[list[list[Blob]], bytes]
 
 
 @attrs.define
-class _LostShard:
+class _ShardToRebuild:
     """A shard that is being rewritten. `error` is set if its drive fails."""
 
     drive: Drive
@@ -65,7 +65,7 @@ class _Body:
     """A body whose chunks are computed concurrently, and written in order."""
 
     owner: RowKey
-    lost: Sequence[_LostShard]
+    lost: Sequence[_ShardToRebuild]
     throttle: Throttle
     digests: bytes | None = None  # of all stripes, once they are known
     written: trio.Event | None = None  # is set when all chunks that have begun are written
@@ -209,7 +209,7 @@ class Rebuilder:
         finally to compute them from any drives. Only the duration of the attempt that succeeds is recorded.
         """
         begun = trio.current_time()
-        rebuilt = await _copy_from_former(piece, body.lost, body.digests, self._patience.seconds)
+        rebuilt = await _copy_from_previous(piece, body.lost, body.digests, self._patience.seconds)
         if rebuilt is None:
             begun = trio.current_time()
             rebuilt = await self._compute_locally(body, piece)
@@ -268,20 +268,25 @@ async def _read_digests(context: StoreContext, body: _Body, piece: Piece) -> byt
     return None
 
 
-async def _copy_from_former(
-    piece: Piece, lost: Sequence[_LostShard], digests: bytes | None, seconds: float
+async def _copy_from_previous(
+    piece: Piece, lost: Sequence[_ShardToRebuild], digests: bytes | None, seconds: float
 ) -> _Rebuilt | None:
     """Reads the blocks from the previous drives of their positions, or returns None if one fails or is late."""
-    formers = [shard.drive.former for shard in lost if isinstance(shard.drive, SucceedingDrive)]
-    if len(formers) < len(lost) or any(former.state not in ANSWERING for former in formers):
+    previous_drives = [
+        shard.drive.previous for shard in lost if isinstance(shard.drive, SucceedingDrive)
+    ]
+    all_answer = all(drive.state in ANSWERING for drive in previous_drives)
+    if len(previous_drives) < len(lost) or not all_answer:
         return None
     lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
     with suppress(DriveError), trio.move_on_after(seconds):
-        digests = digests or await formers[0].read_digests(lost[0].header, piece.shape.stripes)
+        digests = digests or await previous_drives[0].read_digests(
+            lost[0].header, piece.shape.stripes
+        )
         if digest_root(digests) == piece.part.digest_root:
             blocks: list[list[Blob]] = [
-                list(await former.read_blocks(shard.header, piece.run.start, lengths))
-                for former, shard in zip(formers, lost, strict=True)
+                list(await previous.read_blocks(shard.header, piece.run.start, lengths))
+                for previous, shard in zip(previous_drives, lost, strict=True)
             ]
             return blocks, digests
     return None
@@ -299,11 +304,11 @@ def _list_local_sources(
         return []
     drives = dict(enumerate(context.drives_for(owner)[: part.k + part.m]))
     sources = {
-        position: drive.former
+        position: drive.previous
         for position, drive in drives.items()
         if position in lost
         and isinstance(drive, SucceedingDrive)
-        and drive.former.state in ANSWERING
+        and drive.previous.state in ANSWERING
     }
     if not sources:
         sources = {position: drive for position, drive in drives.items() if position not in lost}
@@ -398,7 +403,7 @@ def _may_use_reserve(layout: Layout, partition: PartitionId, part: Part, positio
 
 def _open_stages(
     context: StoreContext, owner: RowKey, part: Part, positions: Collection[int]
-) -> list[_LostShard]:
+) -> list[_ShardToRebuild]:
     """Begins to write a part's shards at `positions`, and returns those whose drives have accepted that."""
     partition = context.partition_for(owner)
     drives = context.drives_of(partition)
@@ -423,7 +428,7 @@ def _open_stages(
             )
         except DriveError:
             continue  # full, out of service, or already writing this shard
-        lost.append(_LostShard(drives[position], header, stage))
+        lost.append(_ShardToRebuild(drives[position], header, stage))
     return lost
 
 
@@ -451,7 +456,7 @@ def _pad(block: memoryview, length: int) -> memoryview:
     return memoryview(bytes(block).ljust(length, b"\0"))
 
 
-async def _write(shard: _LostShard, blocks: Sequence[Blob], *, is_last: bool) -> None:
+async def _write(shard: _ShardToRebuild, blocks: Sequence[Blob], *, is_last: bool) -> None:
     """Writes the next blocks of a shard. A failure is left in `shard.error`, so that the other shards go on.
 
     A small last chunk is only kept, because `_close` can send it in the same call.
@@ -465,7 +470,7 @@ async def _write(shard: _LostShard, blocks: Sequence[Blob], *, is_last: bool) ->
             shard.error = error
 
 
-async def _close(shard: _LostShard, digests: bytes) -> None:
+async def _close(shard: _ShardToRebuild, digests: bytes) -> None:
     """Makes a shard durable, with the stripe digests of its part. A failure is left in `shard.error`."""
     if shard.error is None:
         try:

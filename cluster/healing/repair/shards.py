@@ -105,11 +105,11 @@ class RepairCount:
     shards: int = 0  # that have been rebuilt
     bytes: int = 0  # of those shards
     dropped: int = 0  # queue entries for bodies to which no record refers any more
-    lost: dict[DataId, RowKey] = attrs.field(factory=dict)  # unrepairable bodies and their keys
+    unrepairable: dict[DataId, RowKey] = attrs.field(factory=dict)  # bodies and their keys
 
     def may_be_lost(self, data_id: DataId) -> bool:
         """Returns whether the repair of a body has failed, or so many have that not all are remembered."""
-        return data_id in self.lost or len(self.lost) >= _MAX_LOST
+        return data_id in self.unrepairable or len(self.unrepairable) >= _MAX_LOST
 
 
 @attrs.define
@@ -125,7 +125,7 @@ def rank_bodies(
     repairs: Mapping[DataId, MissingShard],
     answers: _LackingByPosition,
     writable: Collection[int],
-    former_answers: _LackingByPosition,
+    previous_answers: _LackingByPosition,
 ) -> list[LackingBody]:
     """Combines the drives' answers about the queued bodies of one partition. The most endangered bodies come first.
 
@@ -134,7 +134,7 @@ def rank_bodies(
         repairs: Their entries in the repair queues.
         answers: What the drive of each position lacks.
         writable: The positions whose drives can accept shards.
-        former_answers: What the previous drives lack, for the positions whose shards are still moving.
+        previous_answers: What the previous drives lack, for the positions whose shards are still moving.
     """
 
     def has_shard(answer: Collection[DataId] | None, data_id: DataId) -> bool:
@@ -147,7 +147,7 @@ def rank_bodies(
         for position, answer in sorted(answers.items()):
             if position in writable and answer is not None and data_id in answer:
                 lacking.append(position)
-            if has_shard(answer, data_id) or has_shard(former_answers.get(position), data_id):
+            if has_shard(answer, data_id) or has_shard(previous_answers.get(position), data_id):
                 holders.append(position)
         bodies.append(LackingBody(repair, partition, lacking, PositionSet.of(holders)))
     return sorted(bodies, key=lambda body: body.intact_shards)
@@ -186,13 +186,13 @@ async def read_repair_queues(
     bodies: list[LackingBody] = []
     for partition, drives in drives_by_partition.items():
         answers = {position: lacking.get(drive.drive_id) for position, drive in enumerate(drives)}
-        former_answers = {
-            position: lacking.get(drive.former.drive_id)
+        previous_answers = {
+            position: lacking.get(drive.previous.drive_id)
             for position, drive in enumerate(drives)
             if isinstance(drive, SucceedingDrive)
         }
         writable = [position for position, drive in enumerate(drives) if _accepts_repairs(drive)]
-        bodies += rank_bodies(partition, repairs[partition], answers, writable, former_answers)
+        bodies += rank_bodies(partition, repairs[partition], answers, writable, previous_answers)
     return sorted(bodies, key=lambda body: body.intact_shards), end, len(pages) == len(asked)
 
 
@@ -212,8 +212,13 @@ async def _find_lacking(
     drives = dict[DriveId, Drive]()
     partitions_by_drive = dict[DriveId, tuple[PartitionId, ...]]()
     for partition, members in drives_by_partition.items():
-        formers = [drive.former for drive in members if isinstance(drive, SucceedingDrive)]
-        for drive in (*members, *(former for former in formers if former.state in ANSWERING)):
+        previous_drives = [
+            drive.previous for drive in members if isinstance(drive, SucceedingDrive)
+        ]
+        for drive in (
+            *members,
+            *(previous for previous in previous_drives if previous.state in ANSWERING),
+        ):
             if drive.drive_id not in without:
                 drives[drive.drive_id] = drive
                 partitions_by_drive[drive.drive_id] = (
@@ -284,8 +289,8 @@ class ShardRepair:
         # Samples of the queued bodies. One that is queued for a second round is repaired by any node that has it.
         self._queued_last_round: set[DataId] = set()
         self._queued_this_round: set[DataId] = set()
-        # The bodies of `count.lost` that this round has not met in a queue so far.
-        self._lost_but_not_queued: set[DataId] = set()
+        # The bodies of `count.unrepairable` that this round has met in a queue.
+        self._unrepairable_seen: set[DataId] = set()
         self.count = RepairCount()
 
     async def run(
@@ -318,14 +323,16 @@ class ShardRepair:
         A body that was beyond repair is forgotten if it has left the queues, because it was deleted or repaired by
         another node.
         """
-        self._lost_but_not_queued = set(self.count.lost)
+        unrepairable_before = set(self.count.unrepairable)
+        self._unrepairable_seen = set()
         try:
             await self._repair_weakest_first()
         except ClusterError:
-            # There is no quorum now, and the next round tries again. The unread pages may hold any lost body.
-            self._lost_but_not_queued.clear()
-        for data_id in self._lost_but_not_queued:
-            self.count.lost.pop(data_id, None)
+            # There is no quorum now, and the next round tries again. Nothing is forgotten, because the unread pages may
+            # hold any body.
+            return
+        for data_id in unrepairable_before - self._unrepairable_seen:
+            self.count.unrepairable.pop(data_id, None)
 
     async def _repair_weakest_first(self) -> None:
         """Scans the repair queues once for each number of intact shards that occurs, lowest first."""
@@ -349,7 +356,9 @@ class ShardRepair:
             )
             if not bodies:
                 continue
-            self._lost_but_not_queued.difference_update(body.data_id for body in bodies)
+            self._unrepairable_seen.update(
+                body.data_id for body in bodies if body.data_id in self.count.unrepairable
+            )
             if is_first_page and after is None:
                 max_intact = math.inf  # the only page is already sorted, so one scan is enough
             due = [body for body in bodies if body.intact_shards <= max_intact]
@@ -511,21 +520,21 @@ class ShardRepair:
             await self._report_lost(body, str(error))
             return
         if rebuilt:
-            self.count.lost.pop(body.data_id, None)
+            self.count.unrepairable.pop(body.data_id, None)
         shard_bytes = -(-part.size // part.k)  # rounded up
         self.count.shards += len(rebuilt)
         self.count.bytes += len(rebuilt) * shard_bytes
 
     async def _report_lost(self, body: LackingBody, reason: str) -> None:
         """Emits BeyondRepair for a body whose repair has failed, once, and only if its record still refers to it."""
-        if body.data_id in self.count.lost or len(self.count.lost) >= _MAX_LOST:
+        if body.data_id in self.count.unrepairable or len(self.count.unrepairable) >= _MAX_LOST:
             return
         # A throttled page can take longer than the grace period of a body that is deleted meanwhile.
         owner = body.repair.owner
         lookup = _Lookup()
         await self._look_up_key(owner, {body.data_id}, lookup)
         if lookup.parts:
-            self.count.lost[body.data_id] = owner
+            self.count.unrepairable[body.data_id] = owner
             self._runtime.emit(BeyondRepair(owner, reason))
 
     async def _unqueue_garbage(

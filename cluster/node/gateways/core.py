@@ -101,7 +101,7 @@ class GatewayCore(Coordinator):
         if state.number >= self._state.number:  # states may overtake each other
             self._state = state
             self.outbound.sign_of_copy = state.sign_of_copy
-            self.store.context.waits.in_cluster = lambda: state.waiting
+            self.store.context.wait_meter.in_cluster = lambda: state.waiting
             self.store.context.stop_notices.replace_all(state.notices, trio.current_time())
             if state.master_keys is not None:
                 self.vault.hold(state.master_keys)
@@ -126,7 +126,7 @@ class GatewayCore(Coordinator):
         return GatewayReport(
             epoch=self.layout.epoch,
             is_ready=not self.describe_lost_quorum(),
-            waiting=self.store.context.waits.average(),
+            waiting=self.store.context.wait_meter.average(),
             down=tuple(self.layout_drives.find_down()),
             uploads={sender: notices.count_earlier_uploads(sender) for sender in senders},
             settle_seconds={sender: notices.seconds_to_settle(sender, now) for sender in senders},

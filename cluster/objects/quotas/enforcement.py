@@ -73,7 +73,7 @@ class _Tally(_Reading):
     """What this process knows about the usage that counts towards one quota.
 
     The usage is read from the drives once a second, and this process adds its own writes in between. A commit that runs
-    during a read is "doubtful", because the drives may or may not have counted it yet. The true usage is therefore
+    during a read may or may not be included in its result (see `maybe_counted`). The true usage is therefore
     between `least_used` and `most_used`.
     """
 
@@ -83,18 +83,20 @@ class _Tally(_Reading):
     arriving_bytes: int = 0  # of the unfinished uploads of other processes
     begun: Usage = NO_USAGE  # the sum of the reservations of all commits that have begun
     ended: Usage = NO_USAGE  # and of those that have ended
-    doubtful: Usage = NO_USAGE  # the commits that ran during the read, which `stored` may include
+    maybe_counted: Usage = (
+        NO_USAGE  # the commits that ran during the read, which `stored` may include
+    )
     users: int = 0  # the requests that rely on it now
 
     @property
     def most_used(self) -> Usage:
-        """What is stored and what this process is about to store, if the read has missed all doubtful commits."""
+        """What is stored and what this process is about to store, if the read has missed all of `maybe_counted`."""
         return self.stored + self.written + self.reserved
 
     @property
     def least_used(self) -> Usage:
-        """What is stored and what this process is about to store, if the read has seen all doubtful commits."""
-        return self.most_used - self.doubtful
+        """What is stored and what this process is about to store, if the read has seen all of `maybe_counted`."""
+        return self.most_used - self.maybe_counted
 
 
 @attrs.frozen
@@ -160,10 +162,10 @@ class _Reservation:
     async def committing(self, added: Usage) -> AsyncIterator[None]:
         """Reserves what the commit in the block will add. Raises as `refresh` and `check`.
 
-        It also counts the commit as begun and as ended, from which a concurrent read learns that the commit is
-        doubtful.
+        It also counts the commit as begun and as ended, from which a concurrent read learns that it has overlapped
+        with the commit.
         """
-        await self._resolve_doubt(added)
+        await self._recount_until_certain(added)
         self.grow(added)
         for limit in self.limits:
             limit.tally.begun += added
@@ -173,11 +175,11 @@ class _Reservation:
             for limit in self.limits:
                 limit.tally.ended += added
 
-    async def _resolve_doubt(self, added: Usage) -> None:
+    async def _recount_until_certain(self, added: Usage) -> None:
         """Returns as soon as `added` certainly fits, and raises as `check` does as soon as it certainly does not.
 
-        While the answer depends on the doubtful commits (see _Tally), it waits for them to end, and reads the usage
-        again.
+        While the answer depends on whether the last read of the usage has counted the commits that ran during it, this
+        waits for them to end, and reads the usage again.
         """
         for attempt in range(1, _RECOUNTS + 1):
             self.check(added)
@@ -189,7 +191,10 @@ class _Reservation:
         raise OverloadedError("other writes are competing for the rest of a quota")
 
     def _surely_fits(self, added: Usage) -> bool:
-        """Returns whether all quotas allow `added` even if the doubtful commits come on top of what was read."""
+        """Returns whether all quotas allow `added` even if the last read missed every commit that ran during it.
+
+        `check` assumes the opposite. If that passes and this does not, only a new read of the usage can decide.
+        """
         try:
             for limit in self.limits:
                 check_quota(limit.kind, limit.name, limit.quota, limit.tally.most_used, added)
@@ -419,9 +424,9 @@ class Quotas:
         # An upload is withdrawn before it is committed, so in this order it cannot count twice.
         tally.arriving_bytes = await self._unfinished.read_others(bucket.owner, set(buckets))
         tally.stored = stored_usage(add_counts(counts))
-        # The drives have counted all that was written before the read. What ran during the read is doubtful.
+        # The drives have counted all that was written before the read. They may have missed what ran during it.
         tally.written -= written_before
-        tally.doubtful = tally.begun - ended_before
+        tally.maybe_counted = tally.begun - ended_before
 
     def _prune(self) -> None:
         """Forgets the expired readings that no request is using, at most once in _IDLE_SECONDS."""

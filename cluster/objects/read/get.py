@@ -189,7 +189,7 @@ class StoredObject:
             self._shards = None  # their memory is not accounted for, so they serve only one read
             if len(pieces) == 1 and pieces[0].held_bytes <= SMALL_WORK:
                 ref = owners.get(pieces[0].part.data_id, self._ref)
-                with self._context.waits:
+                with self._context.wait_meter:
                     loaded = await _load_piece(self._context, ref, pieces[0], shards)
                 return ReadyBytes(*loaded.buffers)
             reader: Reader = await open_pieces(self._context, self._ref, pieces, owners, shards)
@@ -295,7 +295,7 @@ async def open_pieces(
 ) -> "PartsReader":
     """Returns a PartsReader that has verified its first bytes. Raises UnavailableError or CorruptError."""
     reader = PartsReader(context, ref, pieces, shared, shards)
-    with context.waits:
+    with context.wait_meter:
         await reader.load_first()
     return reader
 
@@ -393,7 +393,7 @@ class PartsReader:
                     return None
                 run = await self._reserve_run()
                 self._context.nursery.start_soon(run.load)
-            with self._context.waits:
+            with self._context.wait_meter:
                 await self._hold_next_run()
         self._given = self._unsent
         self._unsent = []

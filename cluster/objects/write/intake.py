@@ -20,7 +20,7 @@ _LEAST_READ_BYTES = 8192  # this much is held while the client is idle
 _READ_GROWTH = 8  # after a read that has filled its buffer
 
 
-class Received(msgspec.Struct, frozen=True):
+class ReceivedChunk(msgspec.Struct, frozen=True):
     """Whole stripes in a leased buffer. If `is_last` is set, it holds the rest of the body, which may be empty."""
 
     lease: Lease
@@ -49,7 +49,9 @@ class Intake:
         """Pushes back the most recently returned bytes, so that `receive` returns them again."""
         self._pending[:0] = data
 
-    async def receive(self, stripe_bytes: int, parity_bytes: int, max_stripes: int) -> Received:
+    async def receive(
+        self, stripe_bytes: int, parity_bytes: int, max_stripes: int
+    ) -> ReceivedChunk:
         """Returns a buffer with one to `max_stripes` whole stripes, or with the end of the body.
 
         The lease includes `parity_bytes` extra bytes for each stripe. Raises the errors of the source and of the
@@ -86,7 +88,7 @@ class Intake:
             self._next_stripes *= _GROWTH
         if not self._pending:
             self._ticket.release_incomplete()
-        return Received(lease, filled, is_last=self._is_ended and not self._pending)
+        return ReceivedChunk(lease, filled, is_last=self._is_ended and not self._pending)
 
     async def _collect(self, wanted: int) -> float:
         """Reads until `wanted` bytes are pending, or the body ends. Returns the seconds spent waiting for the client.

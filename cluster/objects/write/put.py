@@ -1,6 +1,5 @@
 """Stores a body, inline if it is small and as shards otherwise, and makes it visible with one compare-and-set."""
 
-from contextlib import closing
 from functools import partial
 
 import attrs
@@ -60,7 +59,8 @@ async def put_body(
     ref = context.key_ref(bucket, key)
     if upload_id is not None:
         ref = replace(ref, row=part_row(bucket.bucket_id, upload_id, number, key))
-    with closing(_Put(context, key, ref, request, number, upload_id)) as put:
+    put = _Put(context, key, ref, request, number, upload_id)
+    try:
         if bucket.is_cached and not request.is_repeatable:
             # The request was authorized by a cached bucket record, and cannot start over once its body is being read.
             # The drives confirm that record in the first round of the commit, which is therefore sent now.
@@ -74,17 +74,20 @@ async def put_body(
             async with context.quotas.meter(bucket, request.source, objects=objects) as source:
                 received = await put.receive(bucket, replace(request, source=source))
 
-        if received.version.parts:
+        is_sharded = bool(received.version.parts)  # even a plain PUT keeps its shards in a part
+        if is_sharded:
             return await put.commit_shards(bucket, received)
         return await put.commit_inline(bucket, received)
+    finally:
+        put.abandon_prepare()
 
 
-class _Received(msgspec.Struct, frozen=True):
-    """A body that is ready to be committed."""
+class _ReadyToCommit(msgspec.Struct, frozen=True):
+    """A body that has been received, and is either inline or durable in shards."""
 
     version: Version
     summary: BodySummary
-    bodies: dict[BodyId, bytes]  # its inline data
+    inline_bodies: dict[BodyId, bytes]  # the data that travels with the record, if any
     layout: Layout  # under which its shards were placed
 
 
@@ -101,7 +104,7 @@ class _Put:
     _watch: CommitWatch = attrs.field(factory=CommitWatch)
     early: EarlyPrepare | None = None  # a PREPARE for the commit that is already on its way
 
-    async def receive(self, bucket: Bucket, request: PutRequest) -> _Received:
+    async def receive(self, bucket: Bucket, request: PutRequest) -> _ReadyToCommit:
         """Receives the body, and returns a version for it. A body that is not inline is then durable on the drives."""
         context = self._context
         # One byte more than the limit shows whether the body is too large to be inline. A copy has no bytes to read.
@@ -111,11 +114,11 @@ class _Put:
         members = context.registers.members_for(self._ref)
         members.require_free_space()
         # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
-        fits_into_record = size == 0 or (size <= INLINE_LIMIT and members.takes_bodies)
+        fits_into_record = size == 0 or (size <= INLINE_LIMIT and members.takes_inline)
         is_inline = fits_into_record and self._upload_id is None and not is_copy
 
-        bodies: dict[BodyId, bytes] = {}
-        body: BodyRef | None = None
+        inline_bodies: dict[BodyId, bytes] = {}
+        inline_ref: BodyRef | None = None
         parts: tuple[Part, ...] = ()
         if is_inline:
             data = bytes(memoryview(head)[:size])
@@ -124,8 +127,8 @@ class _Put:
             summary = request.summarize(size)
             if data:
                 body_id = BodyId(context.draw_data_id())
-                bodies[body_id] = data
-                body = BodyRef(id=body_id, size=size, digest=xxhash.xxh3_128_digest(data))
+                inline_bodies[body_id] = data
+                inline_ref = BodyRef(id=body_id, size=size, digest=xxhash.xxh3_128_digest(data))
         else:
             part, summary = await self._store(bucket, request, head[:size])
             size = part.size
@@ -140,12 +143,12 @@ class _Put:
             etag=summary.etag,
             attributes=summary.attributes,
             mtime_ms=context.runtime.wall_ms(),
-            body=body,
+            body=inline_ref,
             parts=parts,
             upload_id=self._upload_id,
         )
         version = imported_as(version, summary.imported)
-        return _Received(version, summary, bodies, context.layout())
+        return _ReadyToCommit(version, summary, inline_bodies, context.layout())
 
     async def _store(
         self, bucket: Bucket, request: PutRequest, head: bytearray
@@ -164,7 +167,7 @@ class _Put:
                 context, ref, request, head, number, on_closing=self._send_prepare
             )
         # Sharing takes several commits of other registers, after which the early promises would be too old.
-        self.close()
+        self.abandon_prepare()
         if is_copy:
             return await share_part(context, bucket, ref, request, number)
         space = await choose_space(context, bucket)
@@ -174,13 +177,13 @@ class _Put:
         """Sends the first round of the commit while the shards are being synced, unless it was sent just before."""
         self.early = _if_fresh(self.early) or self._context.registers.prepare(self._ref)
 
-    async def commit_shards(self, bucket: Bucket, received: _Received) -> Version:
+    async def commit_shards(self, bucket: Bucket, received: _ReadyToCommit) -> Version:
         """Commits a body that is on the drives. If no record comes to refer to its shards, they become garbage."""
         context = self._context
         (part,) = received.version.parts
         commit = partial(self._commit, received)
         try:
-            with context.waits:
+            with context.wait_meter:
                 await self._count_part(bucket, received.version)
                 version = await context.buckets.retry_after_fence(bucket, commit)
         except BaseException:
@@ -219,14 +222,14 @@ class _Put:
         await context.buckets.retry_after_fence(bucket, count)
         self.early = _if_fresh(self.early)
 
-    async def commit_inline(self, bucket: Bucket, received: _Received) -> Version:
+    async def commit_inline(self, bucket: Bucket, received: _ReadyToCommit) -> Version:
         """Commits a body that travels with its record.
 
         This is the first work that it causes for the drives, so it waits here until admission control lets it in.
         """
         context = self._context
         size = received.version.size
-        with context.waits, context.uploads.open_ticket(size) as ticket:
+        with context.wait_meter, context.uploads.open_ticket(size) as ticket:
             await ticket.admit_inline(size)
             self.early = _if_fresh(self.early)
             version = await context.buckets.retry_after_fence(
@@ -235,7 +238,7 @@ class _Put:
             ticket.note_stored(size)
             return version
 
-    async def _commit(self, received: _Received, bucket: Bucket) -> Version:
+    async def _commit(self, received: _ReadyToCommit, bucket: Bucket) -> Version:
         """Makes one attempt to commit the version, with the versioning mode, subscriptions and quota of `bucket`.
 
         Raises StaleBucketError, and writes nothing, if the drives know of a newer epoch of the bucket.
@@ -264,7 +267,7 @@ class _Put:
                     ref,
                     mutation,
                     expect=expect,
-                    bodies=received.bodies,
+                    bodies=received.inline_bodies,
                     early=early,
                     revise=revise,
                     announce=None if is_part else context.announce(bucket, key, request.cause),
@@ -280,8 +283,8 @@ class _Put:
         start_move(context, ref.validated(), done)
         return committed_version(done, mutation)
 
-    def close(self) -> None:
-        """Abandons the early PREPARE, unless a commit has used it."""
+    def abandon_prepare(self) -> None:
+        """Stops waiting for the answers to the early PREPARE, unless a commit has used it."""
         if self.early is not None:
             self.early.close()
             self.early = None

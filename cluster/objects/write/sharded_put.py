@@ -3,8 +3,8 @@
 A drive that turns out to be faulty or full at the first stripe does not fail the PUT. The stripe is still in memory, so
 it is re-encoded for fewer drives. A drive that fails later reduces the redundancy until its shard is repaired. If fewer
 shards remain than a commit needs (usually k + 1, see I4), the body is read back from them and stored again with fewer
-data shards. The PUT fails instead if the body is too large for that or of unknown size, or if fewer than k shards or a
-majority remain. It also fails if a drive fills up later, because that shard could not be repaired.
+data shards. The PUT fails instead if the body is too large for that or of unknown size, if fewer than k shards remain,
+or if fewer than a majority do. It also fails if a drive fills up later, because that shard could not be repaired.
 """
 
 import math
@@ -36,7 +36,7 @@ from cluster.objects.buffers import Lease
 from cluster.objects.context import StoreContext
 from cluster.objects.model import BodySummary, Digest, PutRequest
 from cluster.objects.read.source import body_source
-from cluster.objects.write.intake import Intake, Received
+from cluster.objects.write.intake import Intake, ReceivedChunk
 from cluster.objects.write.moved_shards import follow_moves
 from cluster.objects.write.refused import give_up_body
 from cluster.objects.write.staging import Staging
@@ -52,7 +52,7 @@ _TOO_FEW_DRIVES = (QuorumError, StorageFullError)
 
 
 @attrs.define
-class _Upload:
+class _BodyWrite:
     """What all attempts to store one body have in common. See `store_shards`."""
 
     context: StoreContext
@@ -88,14 +88,14 @@ async def store_shards(
         on_received: Called just before that, with the size and the summary. If it raises, the shards are dropped.
     """
     with context.uploads.open_ticket(request.source.size_hint) as ticket:
-        upload = _Upload(context, ref, request, number, ticket, on_closing, on_received)
+        write = _BodyWrite(context, ref, request, number, ticket, on_closing, on_received)
         # A node that is about to stop waits for the uploads that may still be writing to it.
         notice = context.stop_notices.begin_upload()
         lacks_shards = False
         try:
-            part, summary = await _store(upload, head)
+            part, summary = await _store(write, head)
             while not _can_commit(context, ref, part):
-                part = await _store_again(upload, part)
+                part = await _store_again(write, part)
             lacks_shards = len(PositionSet(part.staged)) < part.k + part.m
             return part, summary
         finally:
@@ -126,19 +126,19 @@ def _can_commit(context: StoreContext, ref: RegisterRef, part: Part) -> bool:
     return len(PositionSet(part.staged)) >= layout.count_needed(partition, code)
 
 
-async def _store_again(upload: _Upload, part: Part) -> Part:
+async def _store_again(write: _BodyWrite, part: Part) -> Part:
     """Reads a body back from the shards of `part`, stores it anew, and gives those shards up.
 
     This saves a body that has lost drives or outlasted a change of the code, so its client need not send it again.
     """
-    context = upload.context
-    ref = upload.ref
+    context = write.context
+    ref = write.ref
     summary = BodySummary(etag=part.etag, attributes=part.attributes)
     try:
         async with aclosing(await body_source(context, ref, part)) as source:
             request = PutRequest(source=source, summarize=lambda _: summary)
             again = attrs.evolve(
-                upload, request=request, on_received=None, is_read_back=True, hashed_bytes=0
+                write, request=request, on_received=None, is_read_back=True, hashed_bytes=0
             )
             copy, _ = await _store(again, b"")
     finally:
@@ -146,40 +146,40 @@ async def _store_again(upload: _Upload, part: Part) -> Part:
     return copy
 
 
-async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySummary]:
-    """Reads the source of an upload to its end, and returns the part whose shards hold it.
+async def _store(write: _BodyWrite, head: bytes | bytearray) -> tuple[Part, BodySummary]:
+    """Reads the source of the request to its end, and returns the part whose shards hold it.
 
     The first buffer of the body is kept until the drives have taken it. If too few of them do, nothing is lost yet, and
     the same bytes are encoded again for another target. Later buffers are released as soon as they are written.
     """
-    context = upload.context
-    request = upload.request
-    partition = context.partition_for(upload.ref.row)
+    context = write.context
+    request = write.request
+    partition = context.partition_for(write.ref.row)
     choice = TargetChoice(
         context, partition, request.source.size_hint, needs_all_drives=request.needs_all_drives
     )
     target = choice.first()
-    intake = Intake(upload.ticket, request.source, head, context.settings.client_seconds)
+    intake = Intake(write.ticket, request.source, head, context.settings.client_seconds)
 
-    first = await _receive_first(upload, intake, target)
+    first = await _receive_first(write, intake, target)
     try:
         if first.is_last:
-            return await _store_short_body(upload, choice, target, first)
-        upload.ticket.hold_streams(_count_streams(context, partition))
-        attempt, leftover = await _begin_long_body(upload, choice, target, first)
+            return await _store_short_body(write, choice, target, first)
+        write.ticket.hold_streams(_count_streams(context, partition))
+        attempt, leftover = await _begin_long_body(write, choice, target, first)
         intake.put_back(leftover)
     finally:
         first.lease.release()
 
-    with attempt.staging:
+    with attempt.staging.abort_on_error():
         await attempt.add_rest(intake)
         return await attempt.finish()
 
 
-async def _receive_first(upload: _Upload, intake: Intake, target: Target) -> Received:
+async def _receive_first(write: _BodyWrite, intake: Intake, target: Target) -> ReceivedChunk:
     """Receives the first buffer, which is one stripe, or the whole body if that fits into a chunk and arrives fast."""
-    layout = upload.context.layout()
-    size = upload.request.source.size_hint
+    layout = write.context.layout()
+    size = write.request.source.size_hint
     stripe_bytes = target.k * layout.block
     parity_bytes = target.code.m * layout.block
     max_stripes = 1
@@ -189,35 +189,35 @@ async def _receive_first(upload: _Upload, intake: Intake, target: Target) -> Rec
 
 
 async def _store_short_body(
-    upload: _Upload, choice: TargetChoice, target: Target, body: Received
+    write: _BodyWrite, choice: TargetChoice, target: Target, body: ReceivedChunk
 ) -> tuple[Part, BodySummary]:
     """Stores a body that is completely in memory. It tries `target` first, and then whatever else `choice` offers."""
     while True:
-        attempt = _Attempt(upload, choice, target, body.filled)
+        attempt = _Attempt(write, choice, target, body.filled)
         try:
-            with attempt.staging:
+            with attempt.staging.abort_on_error():
                 attempt.open()
                 await attempt.add(body.lease, body.filled)
                 return await attempt.finish()
         except _TOO_FEW_DRIVES as error:
-            target = choice.after_failure(attempt.staging.failed, error)
+            target = choice.after_failure(attempt.staging.target_after_failure, error)
 
 
 async def _begin_long_body(
-    upload: _Upload, choice: TargetChoice, target: Target, first: Received
+    write: _BodyWrite, choice: TargetChoice, target: Target, first: ReceivedChunk
 ) -> tuple["_Attempt", bytes]:
     """Writes the first buffer of a body. It tries `target` first, and then whatever else `choice` offers.
 
     Returns the attempt whose drives have taken it, and the bytes at the end of the buffer that are not written yet.
     """
     while True:
-        attempt = _Attempt(upload, choice, target, upload.request.source.size_hint)
+        attempt = _Attempt(write, choice, target, write.request.source.size_hint)
         try:
-            with attempt.staging:
+            with attempt.staging.abort_on_error():
                 attempt.open()
                 return attempt, await attempt.add_first(first)
         except _TOO_FEW_DRIVES as error:
-            target = choice.after_failure(attempt.staging.failed, error)
+            target = choice.after_failure(attempt.staging.target_after_failure, error)
 
 
 def _count_streams(context: StoreContext, partition: PartitionId) -> int:
@@ -227,7 +227,7 @@ def _count_streams(context: StoreContext, partition: PartitionId) -> int:
     return max(shards.values(), default=0)
 
 
-def _choose_codec(layout: Layout, target: Target, upload: _Upload, size: int | None) -> str:
+def _choose_codec(layout: Layout, target: Target, write: _BodyWrite, size: int | None) -> str:
     """Returns the name of a new body's codec, which includes its rotation.
 
     The rotation decides which positions hold the data shards, so that reads are spread over all drives. A body of one
@@ -236,8 +236,8 @@ def _choose_codec(layout: Layout, target: Target, upload: _Upload, size: int | N
     is_small = size is not None and size <= target.k * layout.block
     if is_small or target.k == target.code.n:
         return layout.codec
-    key = object_key(owner_row(upload.ref.row))
-    return rotate_codec(layout.codec, key, upload.number, target.code.n)
+    key = object_key(owner_row(write.ref.row))
+    return rotate_codec(layout.codec, key, write.number, target.code.n)
 
 
 def _update_digests(digests: Sequence[Digest], data: memoryview) -> None:
@@ -249,21 +249,21 @@ class _Attempt:
     """One attempt to store a body on one target. It cuts the body into stripes, and encodes them for `staging`.
 
     The caller calls `open`, then either `add` for the whole body or `add_first` and `add_rest`, and finally `finish`.
-    It does so within `with attempt.staging`, which aborts the shards after an error.
+    It does so within `with attempt.staging.abort_on_error()`.
     """
 
     def __init__(
-        self, upload: _Upload, choice: TargetChoice, target: Target, size: int | None
+        self, write: _BodyWrite, choice: TargetChoice, target: Target, size: int | None
     ) -> None:
         """Prepares the attempt for a body of `size` bytes (None if unknown), and draws a new data id for it."""
-        context = upload.context
-        ref = upload.ref
+        context = write.context
+        ref = write.ref
         layout = context.layout()
         k = target.k
         n = target.code.n
-        codec = _choose_codec(layout, target, upload, size)
+        codec = _choose_codec(layout, target, write, size)
         self._context = context
-        self._upload = upload
+        self._write = write
         self._header = ShardHeader(
             data_id=context.draw_data_id(),
             owner=owner_row(ref.row),
@@ -281,13 +281,13 @@ class _Attempt:
         self._size = 0  # the bytes that were added so far
         self._ref = ref
         self._target = target
-        self.staging = Staging(context, upload.ticket, choice, target, self._header)
+        self.staging = Staging(context, write.ticket, choice, target, self._header)
 
     def open(self) -> None:
         """Opens a shard on each drive of the target. Raises as Staging does."""
         self.staging.open(self._shard_size_hint)
 
-    async def add_first(self, first: Received) -> bytes:
+    async def add_first(self, first: ReceivedChunk) -> bytes:
         """Adds the first buffer, and waits until the drives have written it.
 
         Returns the bytes at its end that do not fill a stripe. There can be some if the buffer was received for the
@@ -295,16 +295,16 @@ class _Attempt:
         """
         whole_bytes = first.filled - first.filled % self._stripe_bytes
         await self.add(first.lease, whole_bytes)
-        request = self._upload.request
+        request = self._write.request
         is_quick_to_read_back = 0 < (request.source.size_hint or 0) <= _MAX_RECODED_BYTES
-        is_last_chance = self._upload.is_read_back or request.needs_all_drives
-        with self._context.waits:
+        is_last_chance = self._write.is_read_back or request.needs_all_drives
+        with self._context.wait_meter:
             await self.staging.confirm(can_recode=is_quick_to_read_back and not is_last_chance)
         return bytes(first.lease.buffer[whole_bytes : first.filled])
 
     async def add_rest(self, intake: Intake) -> None:
         """Receives and queues everything after the first stripes."""
-        send, receive = trio.open_memory_channel[Received](0)
+        send, receive = trio.open_memory_channel[ReceivedChunk](0)
         await run_together(partial(self._receive, send, intake), partial(self._add_all, receive))
 
     async def finish(self) -> tuple[Part, BodySummary]:
@@ -312,15 +312,15 @@ class _Attempt:
 
         The part lists only the shards that are on the current drives of their positions. Raises as Staging does.
         """
-        upload = self._upload
+        write = self._write
         header = self._header
-        summary = upload.request.summarize(self._size)
+        summary = write.request.summarize(self._size)
         digests = b"".join(self._stripe_digests)
-        if upload.on_received is not None:
-            await upload.on_received(self._size, summary)
-        upload.on_closing()
+        if write.on_received is not None:
+            await write.on_received(self._size, summary)
+        write.on_closing()
         part = Part(
-            number=upload.number,
+            number=write.number,
             size=self._size,
             etag=summary.etag,
             attributes=summary.attributes,
@@ -335,7 +335,7 @@ class _Attempt:
             digest_root=digest_root(digests),
         )
         try:
-            with self._context.waits:
+            with self._context.wait_meter:
                 staged = await self.staging.close(digests)
             part = replace(part, staged=staged.bitmap)
             in_place = await follow_moves(self._context, self._ref, part, self._target)
@@ -345,7 +345,7 @@ class _Attempt:
             raise
         return in_place, summary
 
-    async def _receive(self, send: "trio.MemorySendChannel[Received]", intake: Intake) -> None:
+    async def _receive(self, send: "trio.MemorySendChannel[ReceivedChunk]", intake: Intake) -> None:
         """Receives each chunk while the chunk before it is stored. A lease passes to `_add_all` with its chunk."""
         parity = self._header.m * self._header.block
         async with send:
@@ -365,7 +365,7 @@ class _Attempt:
                     chunk.lease.release()
                     raise
 
-    async def _add_all(self, receive: "trio.MemoryReceiveChannel[Received]") -> None:
+    async def _add_all(self, receive: "trio.MemoryReceiveChannel[ReceivedChunk]") -> None:
         """Adds the chunks that `_receive` sends, and releases their leases."""
         async with receive:
             async for chunk in receive:
@@ -379,17 +379,17 @@ class _Attempt:
 
         The bytes must be whole stripes, unless they end the body. Their amount decides how many threads are worth it.
         """
-        upload = self._upload
+        write = self._write
         data = lease.buffer[:filled]
         # A failed attempt may have hashed the first stripes, and the digests must see each byte only once.
-        already_hashed = upload.hashed_bytes - self._size
+        already_hashed = write.hashed_bytes - self._size
         unhashed = data[already_hashed:]
-        upload.hashed_bytes += len(unhashed)
+        write.hashed_bytes += len(unhashed)
         self._size += filled
 
-        digests = upload.request.digests
+        digests = write.request.digests
         hash_and_encode = partial(self._hash_and_encode, data, unhashed, lease.beside)
-        with self._context.waits:
+        with self._context.wait_meter:
             if filled <= SMALL_WORK:
                 # Passing the work to a thread would take longer than the work itself.
                 await self.staging.write(hash_and_encode(digests), lease)

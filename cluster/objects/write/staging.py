@@ -10,6 +10,7 @@ left out, unless it is "on trial": then it gets its shard, so that it can show t
 
 from collections import deque
 from collections.abc import Callable, Collection, Container, Sequence
+from contextlib import AbstractContextManager
 
 import trio
 from msgspec.structs import replace
@@ -40,7 +41,7 @@ _TRIAL_CHUNKS = 16  # a long shard passes its trial after so many
 
 
 class Staging:
-    """The shard writes of one body, for one task. It must call `write` before `close`, within `with` blocks.
+    """The shard writes of one body, for one task. It must call `write` before `close`, within `abort_on_error`.
 
     Its methods raise QuorumError or StorageFullError if too few drives remain, and OverloadedError if a node refuses
     more work.
@@ -154,15 +155,19 @@ class Staging:
         return PositionSet.of(self._durable)
 
     @property
-    def failed(self) -> Target:
+    def target_after_failure(self) -> Target:
         """The target, updated with the positions that the next attempt must avoid."""
         full = PositionSet.of(self._full)
         spared = PositionSet.of(self._spared)
         broken = PositionSet.first(self._target.code.n) - PositionSet.of(self._active) - spared
         return replace(self._target, avoid=broken | full, full=full, slow=spared)
 
+    def abort_on_error(self) -> AbstractContextManager[None]:
+        """Returns a context in which any error aborts all shards. They stay open if the block ends normally."""
+        return self
+
     def __enter__(self) -> None:
-        """Begins a block in which any error aborts all shards."""
+        """See `abort_on_error`."""
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind is not None:
@@ -186,7 +191,7 @@ class Staging:
         the number of busy processes. It does not for a drive that has long completed nothing at all.
         """
         before = self._window_starts[0]
-        factor = _FACTOR * (1 + self._context.waits.count_sharers())
+        factor = _FACTOR * (1 + self._context.wait_meter.count_sharers())
 
         def measure(shard: ShardQueue) -> BusyTime:
             clock = shard.drive_clock
@@ -332,7 +337,10 @@ class Staging:
     @property
     def _is_too_full(self) -> bool:
         """Whether so many drives are full that the body would get fewer parity shards than the store's code has."""
-        return self._header.k + len(self._full) > self._target.code.k
+        # Each data shard that the body does without makes up for one full drive.
+        body_k = self._header.k
+        store_k = self._target.code.k
+        return len(self._full) > store_k - body_k
 
     @property
     def _can_succeed(self) -> bool:

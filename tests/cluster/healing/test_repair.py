@@ -220,11 +220,11 @@ async def test_unreadable_objects_are_reported_and_repaired_when_a_drive_returns
         await w.local.store.put(w.bucket, b"key", put_request(data))
         w.set("broken-reads", 0, 1)
         await w.repair_all()
-        assert [owner[17:] for owner in w.repair.count.lost.values()] == [b"key"]
+        assert [owner[17:] for owner in w.repair.count.unrepairable.values()] == [b"key"]
         assert await w.missing_shards() == 1
         w.set("fine")
         await w.repair_all()
-        assert not w.repair.count.lost
+        assert not w.repair.count.unrepairable
         await w.require_readable({b"key": data}, 0, 1)
 
 
@@ -249,10 +249,10 @@ async def test_unrepairable_objects_that_were_deleted_do_not_silence_later_alarm
         assert sum(isinstance(event, BeyondRepair) for event in w.local.runtime.events) == 1
         # Another node of the set may be the first to find that the entry is obsolete.
         copier = Copier(w.local.store.context.registers, KeySpace.OBJECTS, HealingSettings())
-        request = DropMissingShards(data=list(w.repair.count.lost), epoch=copier.epoch)
+        request = DropMissingShards(data=list(w.repair.count.unrepairable), epoch=copier.epoch)
         await copier.ask_each([(drive, request) for drive in w.drives])
         await w.repair_all()
-        assert not w.repair.count.lost
+        assert not w.repair.count.unrepairable
 
 
 async def test_a_full_drive_keeps_its_repair_queue(tmp_path):

@@ -45,9 +45,9 @@ def some_batch(rng, rowids):
             for d, p in some(shards, lambda: 0)
         ],
         drop_shards=list(some(shards, lambda: 0)),
-        repair=some(shards, lambda: rng.choice(keys)),
+        repair_if_absent=some(shards, lambda: rng.choice(keys)),
         moving=set(shards[::2]),
-        heal=some(shards, lambda: rng.choice([None, (rng.choice(keys), "bad")])),
+        repair_entries=some(shards, lambda: rng.choice([None, (rng.choice(keys), "bad")])),
         hints=some(keys, lambda: rng.randrange(3)),
         garbage=some(data, lambda: rng.randrange(9)),
         drop_garbage=list(some(data, lambda: 0)),

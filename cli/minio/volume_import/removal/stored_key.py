@@ -155,7 +155,7 @@ class StoredKey:
         is_inline = version.size <= INLINE_LIMIT and len(self.pairs) <= MOST_VERSIONS
         try:
             async with aclosing(reader):
-                if is_inline and members.takes_bodies and version.upload_id is None:
+                if is_inline and members.takes_inline and version.upload_id is None:
                     data = await read_body(reader, version.size)
                     body = BodyRef(BodyId(first_id), len(data), xxhash.xxh3_128_digest(data))
                     local = LocalData(body)

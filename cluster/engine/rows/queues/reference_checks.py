@@ -242,7 +242,7 @@ class ReferenceChecks:
         elif verdict is BodyVerdict.COLLECT:
             batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
         elif verdict is BodyVerdict.KEEP and holding is not None:
-            batch.repair[data_id, holding.position] = RowKey(check.owner)
+            batch.repair_if_absent[data_id, holding.position] = RowKey(check.owner)
         if verdict is BodyVerdict.KEEP and check.is_from_search:
             self._replace(CheckKind.OWN, due, None, 0)
         else:

@@ -67,7 +67,7 @@ class RepairQueue:
             self._list_stored(request, reply)
         elif isinstance(request, DropMissingShards):
             for shard in product(request.data, self._acceptor.holdings.positions):
-                self._commits.batch.heal[shard] = None
+                self._commits.batch.repair_entries[shard] = None
             self._commits.schedule()
             self._reply_when_durable(self._commits.newest, reply, Done())
         else:
@@ -111,7 +111,7 @@ class RepairQueue:
     def drop(self, shards: Sequence[tuple[DataId, int]]) -> None:
         """Removes these shards, each given by data id and position, from the queue in the open batch."""
         for shard in shards:
-            self._commits.batch.heal[shard] = None
+            self._commits.batch.repair_entries[shard] = None
             self._commits.schedule()
 
 

@@ -169,7 +169,7 @@ def test_every_change_has_the_same_effect_as_in_the_simulated_index(index, seed)
 def test_a_long_repair_queue_is_not_read_to_its_end_to_be_counted(index, monkeypatch):
     """Every status asks for the length, and during a rebuild the queue has an entry for each shard of the drive."""
     monkeypatch.setattr(sqlite_module, "ROWS_PASSED", 10)
-    index.apply(Batch(repair={(DataId(b"%016d" % n), 0): OWNER for n in range(2000)}))
+    index.apply(Batch(repair_if_absent={(DataId(b"%016d" % n), 0): OWNER for n in range(2000)}))
     index.apply(Batch(drop_garbage=[DataId(b"%016d" % 7)]))
     pages = index._db.status(apsw.SQLITE_DBSTATUS_CACHE_MISS)[0]
     index.drop_cache()
@@ -267,12 +267,12 @@ def heal_rows(index):
 
 def test_a_repair_entry_is_added_only_if_the_shard_is_missing(index):
     shard = ShardRow(data_id=DATA, position=1, owner=OWNER, payload_bytes=5)
-    index.apply(Batch(shards=[shard], repair={(DATA, 1): OWNER, (OTHER, 1): OWNER}))
+    index.apply(Batch(shards=[shard], repair_if_absent={(DATA, 1): OWNER, (OTHER, 1): OWNER}))
     assert heal_rows(index) == [(OTHER, 1, OWNER, "not staged at commit")]
     # A corrupt shard stays in the repair queue until it is replaced.
-    index.apply(Batch(heal={(DATA, 1): (OWNER, "bad")}))
+    index.apply(Batch(repair_entries={(DATA, 1): (OWNER, "bad")}))
     assert index.count("heal") == 2
-    index.apply(Batch(heal={(DATA, 1): None, (OTHER, 1): None}))
+    index.apply(Batch(repair_entries={(DATA, 1): None, (OTHER, 1): None}))
     assert index.count("heal") == 0
 
 

@@ -812,7 +812,7 @@ async def test_a_file_without_its_row_and_its_footer_is_kept_while_a_record_need
     path = shard_path(bench.root, shard.data_id, 0)
     path.write_bytes(path.read_bytes()[:-8])
     async with bench.open() as drive:
-        await until(lambda: drive._reconciler._directory == 256)
+        await until(lambda: drive._reconciler._next_directory == 256)
         assert len(await drive.read_blocks(shard, 0, [BLOCK, 8])) == 2
         await ask(drive, DropMissingShards(data=[shard.data_id], epoch=1))
     async with bench.open():
@@ -836,7 +836,7 @@ async def test_the_reconciler_leaves_the_file_of_a_repair_that_began_after_its_s
             await until(is_reached.is_set)
             repair = drive.open_stage(wanted, 0, for_repair=True)
             await repair.write(LARGE[:1])
-        await until(lambda: drive._reconciler._directory == 256)
+        await until(lambda: drive._reconciler._next_directory == 256)
         await repair.close(bytes(32), LARGE[1:])
         assert len(await drive.read_blocks(wanted, 0, [BLOCK, 8])) == 2
 

@@ -144,7 +144,7 @@ async def concurrent_shards(drives, log):
 async def reconciled(drive):
     """Waits until the files that were acknowledged before their rows were committed have their rows again."""
     with trio.fail_after(60):
-        while drive._reconciler._directory < FANOUT:  # noqa: ASYNC110
+        while drive._reconciler._next_directory < FANOUT:  # noqa: ASYNC110
             await trio.sleep(0.01)
     await drive._commits.drain()
 

@@ -121,10 +121,10 @@ class MemoryIndex:
             self.shards[shard.data_id, shard.position] = shard
         for key in batch.drop_shards:
             self.shards.pop(key, None)
-        for key, owner in batch.repair.items():
+        for key, owner in batch.repair_if_absent.items():
             if key not in self.shards:
                 self.heal.setdefault(key, (owner, MOVING if key in batch.moving else NOT_STAGED))
-        for key, why in batch.heal.items():
+        for key, why in batch.repair_entries.items():
             if why is None:
                 self.heal.pop(key, None)
             else:

@@ -342,17 +342,24 @@ class IndexRepair:
             # Bad sectors come in groups, so a cut may fail on a neighbour, which is then cut out along with it.
             while len(plan.cuts) < _MAX_PAGES:
                 with self._open() as access:
-                    if not self._extend_plan(access, suspects, plan) or not plan.cuts:
+                    planned = {cut.page: cut.content for _, cut in plan.cuts}
+                    pages = LivePages(access, self._file, planned)
+                    if self._drop_damaged_free_list(access, pages, suspects):
+                        if not plan.cuts:
+                            return  # the damage was in the free list, so nothing has to be cut
+                    elif not self._add_cut(access, pages, suspects, plan):
                         return
                     if not _meets_damage(partial(self._carry_out, access, plan)):
                         return
                 suspects = access.pages_read
 
-    def _extend_plan(self, access: PageAccess, among: Collection[int], plan: "_Plan") -> bool:
-        """Adds the cut of a damaged page among the given ones, and returns whether another attempt may succeed."""
-        pages = LivePages(access, self._file, {cut.page: cut.content for _, cut in plan.cuts})
-        if self._drop_damaged_free_list(access, pages, among):
-            return True
+    def _add_cut(
+        self, access: PageAccess, pages: LivePages, among: Collection[int], plan: "_Plan"
+    ) -> bool:
+        """Adds the cut of one damaged page to the plan, and returns whether there was one `among` these pages.
+
+        It does not change the index. Raises as `_check_repairable`.
+        """
         for name, root in access.list_trees().items():
             damaged = find_damage(pages.read, root, among)
             if damaged:

@@ -78,7 +78,7 @@ def sample(tmp_path_factory):
         batch.heads[head.row], batch.uploads[head.row] = head, bool(head.counts.uploads)
         batch.bodies[number] = rng.randbytes(rng.choice([50, 50, 50, 1000, 13000]))
         batch.shards.append(ShardRow(data_id=data_id, position=0, owner=owner, payload_bytes=1))
-        batch.heal[data_id, 0], batch.hints[owner], batch.garbage[data_id] = (
+        batch.repair_entries[data_id, 0], batch.hints[owner], batch.garbage[data_id] = (
             (owner, "é"),
             1,
             -number,
