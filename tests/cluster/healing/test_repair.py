@@ -279,7 +279,7 @@ def test_the_most_endangered_bodies_come_first():
     names = [DataId(bytes([number]) * 16) for number in range(3)]
     repairs = {name: MissingShard(name, RowKey(b"owner"), None) for name in names}
     answers = {0: names, 1: names[1:2], 2: [], 3: None}
-    found = rank_bodies(0, repairs, answers, writable=[0, 2], former_answers={})
+    found = rank_bodies(0, repairs, answers, writable=[0, 2], previous_answers={})
     assert [(body.data_id, body.intact_shards) for body in found] == [
         (names[1], 1),
         (names[0], 2),
