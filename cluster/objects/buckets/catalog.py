@@ -25,6 +25,7 @@ from cluster.base.cache import MIB, SizedCache
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.errors import (
     BucketDeletedError,
+    CatalogFullError,
     ExistsError,
     NotEmptyError,
     NotFoundError,
@@ -133,7 +134,14 @@ class Buckets:
         creator: str = "",
     ) -> Bucket:
         """Creates a bucket. Raises ExistsError, CatalogFullError or UnavailableError."""
-        await self._size_limit.admit(BUCKET_BYTES + len(attributes))
+        try:
+            await self._size_limit.admit(BUCKET_BYTES + len(attributes))
+        except CatalogFullError:
+            # Clients such as rclone create their bucket before each upload, and go on only if they hear that it exists.
+            with contextlib.suppress(NotFoundError):
+                await self.get(name)
+                raise ExistsError(f"bucket {name} exists") from None
+            raise
         record = BucketRecord(
             bucket_id=BucketId(self._runtime.rng.randbytes(16)),
             epoch=1,

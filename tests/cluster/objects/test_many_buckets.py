@@ -4,7 +4,7 @@ import attrs
 import pytest
 import trio
 
-from cluster.base.errors import CatalogFullError
+from cluster.base.errors import CatalogFullError, ExistsError
 from cluster.objects.model import Quota
 from tests.cluster.objects.two_nodes import with_two_nodes
 from tests.support.objects.local_store import PATIENT, open_store
@@ -72,6 +72,8 @@ async def test_buckets_and_their_settings_grow_only_as_far_as_the_memory_allows(
         first, *_ = [await store.create_bucket(name, "root", large) for name in NAMES[:3]]
         with pytest.raises(CatalogFullError, match=r"1 MiB .* more memory"):
             await store.create_bucket("more", "root", large)
+        with pytest.raises(ExistsError):
+            await store.create_bucket(first.name, "root", large)
         small = await store.create_bucket("small", "root", b"")
         with pytest.raises(CatalogFullError):
             await store.change_bucket(small, lambda _: large)
