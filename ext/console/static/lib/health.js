@@ -182,6 +182,12 @@ function serviceVerdict(status, faults) {
       `all drives work, and ${plural(status.missing_shards, "shard waits", "shards wait")} for repair`,
     );
   }
+  if (status.drives.length === 1)
+    return judge(
+      "info",
+      "One drive",
+      "the store works, and its objects are as safe as its one drive",
+    );
   if (!status.has_parity)
     return judge(
       "warning",
