@@ -103,7 +103,7 @@ MUTANTS = {
     ),
     "only commit numbers admit": (
         start_after_running_alone, copy_guard.are_current,
-        "dict(claim.drives[drive]).get(seen[drive].incarnation, -1)", "claim.drives[drive][-1][1]",
+        "dict(claim.drives[drive]).get(watermark.incarnation)", "claim.drives[drive][-1][1]",
     ),
     "only commit numbers condemn": (take_over, Incarnations.find_rollback, "elif self._past and", "elif False and"),
 }  # fmt: skip

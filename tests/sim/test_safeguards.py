@@ -130,5 +130,5 @@ def test_leaked_parts_are_caught(monkeypatch):
 @pytest.mark.long
 def test_a_peer_queue_that_stays_full_is_caught(monkeypatch):
     # also counts finished operations
-    monkeypatch.setattr(OpenOperations, "__len__", lambda self: self._next)
+    monkeypatch.setattr(OpenOperations, "__len__", lambda self: self._next_number)
     find_violation(cluster.scenario, range(8, 68), "did not recover")  # seed 8 has detected it
