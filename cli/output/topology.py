@@ -70,8 +70,8 @@ def _describe_erasure_sets(layout: api.LayoutInfo) -> str:
     width = sum(map(int, layout.code.split("+")))
     drives = sum(len(row.positions) for row in layout.sets)
     if drives == width:
-        return "all objects are on one erasure set, which has every drive in this table"
-    return f"each object is on an erasure set of {width} of these {drives} drives"
+        return "this code spreads all objects over one erasure set, which has every drive in this table"
+    return f"this code spreads each object over an erasure set of {width} of these {drives} drives"
 
 
 def _set_state(row: api.SetInfo) -> str:
