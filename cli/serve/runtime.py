@@ -15,7 +15,7 @@ from typing import TypeVar
 
 import trio
 
-from cluster.base.capacity import memory_share
+from cluster.base.capacity import memory_share, working_memory_bytes
 from cluster.base.errors import OverloadedError
 from cluster.base.runtime import lacks_thread_or_memory
 from cluster.base.thread_pool import ThreadPool
@@ -28,6 +28,7 @@ _RANDOM_BYTES = 4096
 _M_TRIM_THRESHOLD = -1
 _M_MMAP_THRESHOLD = -3
 _M_ARENA_MAX = -8
+_RETAINING_BYTES = 128 << 20  # the least working memory with which malloc may retain freed blocks
 _FILES_PER_DRIVE = 32  # for its threads, reopening its index, and the shards of some uploads
 
 
@@ -36,11 +37,16 @@ def tune_malloc() -> None:
 
     By default each thread gets its own arena, which never shrinks below its peak and costs a fifth of the node's
     memory. By default malloc also returns large blocks to the kernel at once, so every chunk of a PUT would fault its
-    pages in again.
+    pages in again. A node that has hardly any memory to spare accepts that cost.
     """
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
-    if mallopt is not None:
-        mallopt(_M_ARENA_MAX, 2)
+    if mallopt is None:
+        return
+    mallopt(_M_ARENA_MAX, 2)
+    if working_memory_bytes() < _RETAINING_BYTES:
+        mallopt(_M_TRIM_THRESHOLD, 128 << 10)
+        mallopt(_M_MMAP_THRESHOLD, 64 << 10)
+    else:
         mallopt(_M_TRIM_THRESHOLD, 8 << 20)
         mallopt(_M_MMAP_THRESHOLD, 1 << 20)
 

@@ -17,6 +17,7 @@ from s3.http.rate_limits import RateTable
 _FEW_WORKERS = 2
 _WORKER_BYTES = 256 << 20  # memory per worker under load
 _CONNECTION_BYTES = 384 << 10  # what a stalled encrypted upload over TLS holds
+_LEAST_CONNECTIONS = 32
 _PORT_BYTES = 2
 _BUFFER_SHARE = 1 / 8  # slow uploads can take as much again
 
@@ -30,9 +31,10 @@ class SharedState:
         self.gateways = _count_gateways(workers)
         self.storage_serves = self.gateways < workers
         self.worker_bytes = memory_bytes() // workers
-        self.fitting_connections = working_memory_bytes() // _CONNECTION_BYTES
-        self.fitting_admin_connections = self.fitting_connections // 4
         self._default_buffer_mib = fit_buffers(self.worker_bytes)
+        buffer_bytes = workers * (self._default_buffer_mib << 20)
+        self.fitting_connections = fit_connections(working_memory_bytes() - buffer_bytes)
+        self.fitting_admin_connections = self.fitting_connections // 2
         # All processes share one steady clock, so that a gateway that starts while the wall clock is wrong does not
         # carry the error into ballots.
         self.boot_ns = boot_time_ns()
@@ -83,6 +85,11 @@ def fit_buffers(worker_bytes: int) -> int:
     """Returns the default size in MiB of the buffers of a process that may use so much memory."""
     share_mib = int(worker_bytes * _BUFFER_SHARE) >> 20
     return max(MIN_BUFFERS_MIB, min(share_mib, BUFFERS_MIB))
+
+
+def fit_connections(spare_bytes: int) -> int:
+    """Returns the most client connections for the memory that the node itself and its buffers leave."""
+    return max(_LEAST_CONNECTIONS, spare_bytes // _CONNECTION_BYTES)
 
 
 def _count_gateways(workers: int) -> int:

@@ -237,7 +237,8 @@ def _etag(encryption: Encryption, key: bytes, md5: str) -> str:
 
 
 def _encrypted(context: Context, put: PutRequest, key: bytes, finish: Finish) -> PutRequest:
-    source = _EncryptingSource(context, put.source, put.digests, key)
+    batch_bytes = context.shares.batch_segments * SEGMENT
+    source = _EncryptingSource(context, put.source, put.digests, key, batch_bytes)
 
     def summarize(_stored: int) -> BodySummary:
         summary = put.summarize(source.size)
@@ -258,6 +259,7 @@ class _EncryptingSource:
     _plain: Source
     _digests: Sequence[Digest]
     _key: bytes
+    _batch_bytes: int
     size: int = 0  # of the plaintext so far
     _buffer: bytearray = attrs.field(factory=bytearray)
     _filled: int = 0
@@ -269,18 +271,13 @@ class _EncryptingSource:
         hint = self._plain.size_hint
         return None if hint is None else stored_size(hint)
 
-    @property
-    def _batch_bytes(self) -> int:
-        return self._context.shares.batch_segments * SEGMENT
-
     async def readinto(self, buffer: memoryview) -> int:
         """See Source."""
         while not self._ready:
             # After a cancellation, the last batch may still wait for its encryption.
             if self._ended and not self._filled:
                 return 0
-            batch_bytes = self._batch_bytes
-            while self._filled < batch_bytes and not self._ended:
+            while self._filled < self._batch_bytes and not self._ended:
                 if self._filled == len(self._buffer):
                     self._grow_buffer()
                 count = await self._plain.readinto(memoryview(self._buffer)[self._filled :])

@@ -29,7 +29,7 @@ async def test_a_stalled_upload_holds_no_whole_batch(nursery):
     try:
         for _ in range(UPLOADS):
             nursery.start_soon(
-                _EncryptingSource(None, StalledBody(), (), bytes(32)).readinto, buffer
+                _EncryptingSource(None, StalledBody(), (), bytes(32), 256 << 10).readinto, buffer
             )
         await trio.testing.wait_all_tasks_blocked()
         held_bytes, _ = tracemalloc.get_traced_memory()
