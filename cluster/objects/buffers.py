@@ -124,7 +124,7 @@ class BufferPool:
         while self._kept > most:
             size = next(iter(self._free))
             self._kept -= size
-            self._free[size].pop()
+            _free_pages(self._free[size].pop())
             if not self._free[size]:
                 del self._free[size]
 
@@ -163,6 +163,16 @@ def _make_buffer(size: int) -> memoryview:
     with suppress(OSError):
         memory.madvise(mmap.MADV_HUGEPAGE)
     return memoryview(memory)
+
+
+def _free_pages(buffer: memoryview) -> None:
+    """Returns the pages of a mapped buffer to the kernel.
+
+    Dropping the buffer is not enough, because a request that waits for its next buffer may still refer to its last.
+    """
+    if isinstance(buffer.obj, mmap.mmap):
+        with suppress(OSError):
+            buffer.obj.madvise(mmap.MADV_DONTNEED)
 
 
 class Lease:

@@ -133,3 +133,13 @@ async def test_an_offer_that_is_not_due_does_not_hide_a_later_one(autojump_clock
     pool.offer(second, second.release)
     await lease(pool, 50)
     assert trio.current_time() == 0
+
+
+async def test_a_dropped_buffer_takes_no_memory_although_a_request_still_refers_to_it(nursery):
+    size = 4 << 20
+    pool = BufferPool(4 * size, Background(nursery, pytest.fail))
+    held = await lease(pool, size)
+    held.buffer[:] = b"x" * size
+    held.release()
+    pool.drop_free_buffers()
+    assert held.buffer == bytes(size)  # as are all pages that the kernel has taken back
