@@ -17,7 +17,7 @@ from s3.http.rate_limits import RateTable
 _FEW_WORKERS = 2
 _WORKER_BYTES = 256 << 20  # memory per worker under load
 _CONNECTION_BYTES = 384 << 10  # what a stalled encrypted upload over TLS holds
-_LEAST_CONNECTIONS = 32
+_LEAST_CONNECTIONS = 64
 _PORT_BYTES = 2
 _BUFFER_SHARE = 1 / 8  # slow uploads can take as much again
 
@@ -34,7 +34,7 @@ class SharedState:
         self._default_buffer_mib = fit_buffers(self.worker_bytes)
         buffer_bytes = workers * (self._default_buffer_mib << 20)
         self.fitting_connections = fit_connections(working_memory_bytes() - buffer_bytes)
-        self.fitting_admin_connections = self.fitting_connections // 2
+        self.fitting_admin_connections = self.fitting_connections // 4
         # All processes share one steady clock, so that a gateway that starts while the wall clock is wrong does not
         # carry the error into ballots.
         self.boot_ns = boot_time_ns()

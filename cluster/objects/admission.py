@@ -11,6 +11,7 @@ from typing import Self
 
 import trio
 
+from cluster.base.capacity import memory_share
 from cluster.base.errors import OverloadedError
 from cluster.base.estimates import DecayingSum
 from cluster.base.fair_budget import MAX_WAIT_SECONDS, MAX_WAITING_KEYS, FairBudget, fixed_budget
@@ -21,6 +22,7 @@ from cluster.objects.buffers import BufferPool, Lease
 
 _WORK_SECONDS = 2.0  # the admitted bytes should take about this long to store
 _LEAST_SHARE = 0.3  # of the highest limit, which applies to an idle or a very slow store
+_LEAST_INCOMPLETE_SHARE = 1 / 4  # of the pool's size
 _SMALL_BYTES = 8 << 20  # the highest limit for small bodies
 # An upload that has begun goes ahead of its client's other uploads for this much, so that it ends soon.
 _TURN_BYTES = 16 << 20
@@ -61,13 +63,14 @@ class _WorkBudget(FairBudget):
 class UploadBudgets:
     """The budgets of all uploads of a process.
 
-    Incomplete stripes may take as many bytes again as the pool has. Bodies of up to 64 KiB have their own budget of
-    work, so that a lock file or a manifest never waits behind bulk uploads.
+    Incomplete stripes may take as many bytes again as the pool has, or less in a node with little memory. Bodies of up
+    to 64 KiB have their own budget of work, so that a lock file or a manifest never waits behind bulk uploads.
     """
 
     def __init__(self, pool: BufferPool) -> None:
         self.pool = pool
-        self.incomplete = fixed_budget(pool.budget)
+        self.incomplete_bytes = int(pool.budget * max(_LEAST_INCOMPLETE_SHARE, memory_share()))
+        self.incomplete = fixed_budget(self.incomplete_bytes)
         self.streams = fixed_budget(_STREAMS)
         self.waiting = 0  # uploads that wait for a turn
         self._large = _WorkBudget(pool.budget * 2 // 3, _LARGE_UPLOADS)  # parity needs the rest
@@ -114,7 +117,7 @@ class Ticket:
         """
         budget = self._budgets.incomplete
         held = self._held.get(budget, 0)
-        if budget.used - held + size > self._budgets.pool.budget // 2:
+        if budget.used - held + size > self._budgets.incomplete_bytes // 2:
             size = whole
         if size > held:
             await self._acquire(budget, size - held)

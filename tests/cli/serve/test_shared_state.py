@@ -12,6 +12,6 @@ def test_the_buffers_take_an_eighth_within_bounds(memory_mib, buffer_mib):
     assert fit_buffers(memory_mib << 20) == buffer_mib
 
 
-@pytest.mark.parametrize(("spare_mib", "connections"), [(0, 32), (16, 42), (1536, 4096)])
+@pytest.mark.parametrize(("spare_mib", "connections"), [(16, 64), (128, 341), (1536, 4096)])
 def test_connections_get_what_the_node_and_its_buffers_leave(spare_mib, connections):
     assert fit_connections(spare_mib << 20) == connections
