@@ -56,6 +56,8 @@ class _Fixed(msgspec.Struct, frozen=True):
 
     length: int
     literals: tuple[tuple[int, str], ...]
+    # It is set if question marks separate the literal texts, because a loop over them would be too slow.
+    regex: str = ""
 
     def is_at(self, text: str, start: int) -> bool:
         for offset, literal in self.literals:  # noqa: SIM110 - all() would cost twice as much
@@ -65,6 +67,9 @@ class _Fixed(msgspec.Struct, frozen=True):
 
     def find(self, text: str, start: int, end: int) -> int:
         """Returns the position of the first occurrence within text[start:end], or -1."""
+        if self.regex:
+            match = re.compile(self.regex, re.DOTALL).search(text, start, end)
+            return match.start() if match else -1
         offset, anchor = self.literals[0] if self.literals else (0, "")
         while start + self.length <= end:
             start = text.find(anchor, start + offset, end) - offset
@@ -169,7 +174,21 @@ def compile_pattern(text: str, *, ignore_case: bool = False, wildcards: bool = T
     fixed = (
         _fix([part for part in segment if not isinstance(part, _Variable)]) for segment in segments
     )
-    return Pattern(text, ignore_case, cost, tuple(fixed), ())
+    return Pattern(text, ignore_case, cost, tuple(map(_add_regex, fixed)), ())
+
+
+def _add_regex(segment: _Fixed) -> _Fixed:
+    """Gives a segment with several literal texts its regular expression, which has no choices to backtrack over."""
+    if len(segment.literals) <= 1:
+        return segment
+    regex = ""
+    covered = 0
+    for offset, literal in (*segment.literals, (segment.length, "")):
+        if offset > covered:
+            regex += f".{{{offset - covered}}}"
+        regex += re.escape(literal)
+        covered = offset + len(literal)
+    return msgspec.structs.replace(segment, regex=regex)
 
 
 def _search_cost(segment: Sequence[str | int | _Variable]) -> int:
