@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from cluster.base.capacity import memory_share
 from cluster.base.errors import OverloadedError
 from cluster.base.fair_budget import FairBudget, fixed_budget
 from cluster.base.path_sizes import SMALL_WORK
@@ -34,10 +35,10 @@ MAX_DELETIONS = 384  # far below the 4,096 reads that a drive lets wait
 MAX_COMPLETIONS = 64
 MAX_DOCUMENT_MEMORY = 32 << 20
 _LEAST_DOCUMENT_MEMORY = 6 << 20  # so that the share of one key holds the largest document
-_AMPLE_BYTES = 512 << 20
 _FULL_BATCH_BYTES = 2 << 30  # holds the largest batch of encryption for every connection
 LARGE_COPIES = 4
 SMALL_COPIES = 16
+_LEAST_SMALL_COPIES = 4
 COPIES_PER_TIER = 16
 
 _TURNS = trio.lowlevel.RunVar[FairBudget | None]("turns in the event loop", default=None)
@@ -51,19 +52,18 @@ class Shares:
     from a tier read into no such buffer, and have their own limit, so that a tier that hangs delays no other copy.
     """
 
-    def __init__(self, memory_bytes: float = math.inf) -> None:
+    def __init__(self, memory_bytes: int = _FULL_BATCH_BYTES) -> None:
         """The limits are lower in a process that may use less than 512 MiB of `memory_bytes`."""
-        share = min(1.0, memory_bytes / _AMPLE_BYTES)
-        # The node itself takes most of a small limit, so what is left shrinks faster than the limit.
-        self.costly_operations = fixed_budget(max(1, int(MAX_COSTLY_OPERATIONS * share**2)))
+        share = memory_share(memory_bytes)
+        self.costly_operations = fixed_budget(max(1, int(MAX_COSTLY_OPERATIONS * share)))
         self.deletions = fixed_budget(MAX_DELETIONS)  # the keys on which DeleteObjects is working
         self.completions = fixed_budget(MAX_COMPLETIONS)
-        document_bytes = max(_LEAST_DOCUMENT_MEMORY, int(MAX_DOCUMENT_MEMORY * share**2))
+        document_bytes = max(_LEAST_DOCUMENT_MEMORY, int(MAX_DOCUMENT_MEMORY * share))
         self.documents = fixed_budget(document_bytes)  # see DocumentMemory
         # Parsing holds the GIL, so a second thread would gain nothing and would be taken away from erasure coding.
         self.long_parses = fixed_budget(1)
         self.large_copies = fixed_budget(max(1, int(LARGE_COPIES * share)))
-        self.small_copies = fixed_budget(max(1, int(SMALL_COPIES * share)))
+        self.small_copies = fixed_budget(max(_LEAST_SMALL_COPIES, int(SMALL_COPIES * share)))
         # How many segments an upload collects before a thread encrypts them
         self.batch_segments = 4 if memory_bytes >= _FULL_BATCH_BYTES else 2
         self.tier_copies = defaultdict[str, FairBudget](lambda: fixed_budget(COPIES_PER_TIER))

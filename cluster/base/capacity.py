@@ -30,14 +30,22 @@ def memory_bytes(root: Path = _ROOT) -> int:
     return total
 
 
-def working_memory_bytes() -> int:
-    """Returns what the memory limit at the first call leaves for connections, buffers and caches."""
-    return max(_LEAST_WORKING_BYTES, _first_memory_bytes() - _RESIDENT_BYTES)
+def working_memory_bytes(limit_bytes: int | None = None) -> int:
+    """Returns what a memory limit leaves for connections, buffers and caches.
+
+    The default is the limit of this process at the first call.
+    """
+    if limit_bytes is None:
+        limit_bytes = _first_memory_bytes()
+    return max(_LEAST_WORKING_BYTES, limit_bytes - _RESIDENT_BYTES)
 
 
-def memory_share() -> float:
-    """Returns the factor for a fixed budget. It is 1 from a limit of 512 MiB on, and 1/13 at 128 MiB."""
-    return min(1.0, working_memory_bytes() / (_AMPLE_BYTES - _RESIDENT_BYTES))
+def memory_share(limit_bytes: int | None = None) -> float:
+    """Returns the factor for a fixed budget. It is 1 from a limit of 512 MiB on, and 1/13 at 128 MiB.
+
+    The default limit is that of `working_memory_bytes`.
+    """
+    return min(1.0, working_memory_bytes(limit_bytes) / (_AMPLE_BYTES - _RESIDENT_BYTES))
 
 
 def spare_memory_bytes(root: Path = _ROOT) -> float:
