@@ -5,6 +5,8 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
+REST_SECONDS = 10.0  # the interval at which an idle process checks what no event reports
+
 
 class Wakeup:
     """A flag that tells one task to look for work. Unlike a trio.Event, it can be used again and again.
@@ -25,6 +27,15 @@ class Wakeup:
             await self._event.wait()
         if self._event.is_set():
             self._event = trio.Event()
+
+
+def seconds_to_beat(period: float = REST_SECONDS) -> float:
+    """Returns the time until Trio's clock next shows a multiple of `period`, which is more than zero.
+
+    Waking a process costs more than most checks do. Checks that wait this long share one wake-up.
+    """
+    left = period - trio.current_time() % period
+    return left if left > period / 1000 else left + period  # rounding must not repeat a beat
 
 
 async def wait_for_any(*waits: Callable[[], Awaitable[object]], seconds: float = math.inf) -> None:
