@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from cli.serve.front_end import FrontEnd, load_certificate
 from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.log import Log, open_log
-from cli.serve.loop_lag import measure_loop_lag
 from cli.serve.runtime import SystemRuntime, tune_garbage_collector
 from cli.serve.shared_state import SharedState
 from cluster.admin.service import execute_in_storage
@@ -205,7 +204,6 @@ class _Gateway:
         core = self._core
         services: dict[str, Callable[[], Awaitable[None]]] = {
             "store": core.run,
-            "event loop lag": measure_loop_lag,
             "idle memory": lambda: free_memory_when_idle(
                 core.drop_caches, lambda: len(core.layout.nodes)
             ),

@@ -28,7 +28,6 @@ from cli.serve.gateway_pool import GatewayPool, SupervisorClient
 from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.launch import Launch, describe_node
 from cli.serve.log import Log, open_log
-from cli.serve.loop_lag import measure_loop_lag
 from cli.serve.operations import node_operations
 from cli.serve.reloading import LiveConfig, receiving_sighup
 from cli.serve.runtime import (
@@ -256,7 +255,6 @@ class _Running:
         services: dict[str, Callable[[], Awaitable[None]]] = {
             "replacements": functools.partial(run_replacements, node, self._emit),
             "expiry": functools.partial(self._expire, node, _expirer(config, node, self._runtime)),
-            "event loop lag": measure_loop_lag,
             "idle memory": functools.partial(
                 free_memory_when_idle,
                 node.core.drop_caches,

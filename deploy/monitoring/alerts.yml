@@ -243,6 +243,17 @@ groups:
             Its log gives the `reason` of each, and storectl_s3_errors_total counts the error codes.
           runbook_url: docs/how-to/alerts.md#storectlservererrors
 
+      - alert: StorectlStorageProcessBusy
+        expr: rate(storectl_storage_loop_cpu_seconds_total[5m]) > 0.6
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The storage process limits the throughput of node {{ $labels.node }}.
+          description: >-
+            Its event loop can use only one core. If the machine has idle cores, run more nodes on it.
+          runbook_url: docs/how-to/alerts.md#storectlstorageprocessbusy
+
       - alert: StorectlInternalErrors
         expr: increase(storectl_internal_errors_total[1h]) > 0 or increase(storectl_gateway_restarts_total[1h]) > 0
         labels:

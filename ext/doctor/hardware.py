@@ -1,6 +1,6 @@
 """The figures about hardware, and the advice that follows from them for a node. This module performs no I/O.
 
-`make docs` puts the same figures into docs/reference/hardware.md. They were measured on models of hard disks.
+`make docs` puts the same figures into docs/reference/hardware.md. Those of disks were measured on models.
 """
 
 import math
@@ -17,6 +17,9 @@ REBUILD_MB_PER_SECOND = {"16 MiB": 67.0, "1 MiB": 27.0}
 # Written to each index for a lone PUT of 4 KiB.
 SMALL_PUT_KIB = {"xfs": 42, "ext4": 44, "btrfs": 148}
 PUTS_PER_SECOND = 10  # the load for which wear is stated
+# The share of a core from which the event loop of a storage process limits its node. It cannot reach 1, because the
+# threads of the drives also need Python's global interpreter lock. deploy/monitoring/alerts.yml has the same figure.
+STORAGE_LOAD_LIMIT = 0.6
 FILE_SYSTEM_ADVICE = (
     f"Prefer XFS or ext4. For small objects, Btrfs writes {SMALL_PUT_KIB['btrfs'] / SMALL_PUT_KIB['xfs']:.1f} times as "
     "much. ZFS has not been tested."
@@ -69,6 +72,17 @@ def check_hardware(
         yield CheckResult("hardware", "warning", problem)
     for advice in _advise(drives):
         yield CheckResult("hardware", "ok", advice)
+
+
+def check_storage_load(load: float) -> Iterator[CheckResult]:
+    """Yields a warning if the storage process limits its node. `load` is its loop's share of a core over a minute."""
+    if load > STORAGE_LOAD_LIMIT:
+        problem = (
+            f"the storage process limits this node, because its event loop used {load:.0%} of a core in the last "
+            "minute. If the machine has idle cores, run more nodes on it (see docs/reference/hardware.md), or raise "
+            "node.workers if that is 1"
+        )
+        yield CheckResult("hardware", "warning", problem)
 
 
 def _advise(drives: Sequence[DriveHardware]) -> Iterator[str]:

@@ -24,6 +24,7 @@ from cluster.state.config import Config, expand_drives
 from ext.audit.log import CheckAuditLog
 from ext.doctor.buckets import check_buckets
 from ext.doctor.disks import examine_disks
+from ext.doctor.hardware import check_storage_load
 from ext.doctor.machine import (
     check_certificates,
     check_limits,
@@ -32,6 +33,7 @@ from ext.doctor.machine import (
 )
 from ext.doctor.mounts import InspectedDrive, check_mounts
 from ext.doctor.policies import check_policies
+from ext.metrics.collector import collector_of
 from ext.site import admin_actions
 from s3.dialect import S3Dialect
 
@@ -45,7 +47,7 @@ _ALL_IS_WELL: dict[CheckName, str] = {
     "mounts": "each drive has a suitable file system of its own",
     "certificates": "no certificate is missing or about to expire",
     "drives": "the sizes of the drives fit together",
-    "hardware": "the nodes have enough memory for their indexes",
+    "hardware": "the nodes have enough memory for their indexes, and none is known to be overloaded",
     "backup": "the current secrets of the cluster have been backed up",
     "audit": "no audit log fails or has lost records",
     "policies": "no policy is known to have a restriction without effect",
@@ -110,6 +112,7 @@ async def _examine(node: Node, config: Config) -> Diagnosis:
         *(CheckResult("audit", "error", problem) for problem in problems),
     ]
     findings += await examine_disks(node)
+    findings += check_storage_load(await collector_of(node).read_storage_load())
     if fault := warn_of_state_fault(node):
         findings.append(CheckResult("health", "warning", fault))
     if outdated := node.describe_outdated_secrets():

@@ -79,6 +79,11 @@ class MetricsCollector:
             self.history.add(trio.current_time(), readings)
             return readings
 
+    async def read_storage_load(self) -> float:
+        """Returns the share of a core that the event loop of the storage process has used in the last minute."""
+        await self.read_processes()
+        return self.history.storage_load()
+
     async def collect(self) -> Readings:
         """Returns all metrics. Those that cannot be known now, such as usage without a quorum, are left out."""
         sources = list(self._sources.values())

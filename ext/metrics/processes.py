@@ -2,21 +2,41 @@
 
 import mmap
 import os
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TypeAlias
 
 import msgspec
+import trio
 
-from cluster.base.meters import METERS, CounterMeter, GaugeMeter, LabelValues, Numbers
+from cluster.base.meters import (
+    METERS,
+    CounterMeter,
+    GaugeMeter,
+    HistogramMeter,
+    LabelValues,
+    Numbers,
+)
 from cluster.node.coordinator import Coordinator
+from cluster.node.core import Core
 from cluster.node.queries import ProcessQuery
 
 Readings: TypeAlias = dict[str, dict[LabelValues, Numbers]]  # by the name of the meter
 
 CPU_SECONDS = CounterMeter(
     "process_cpu_seconds_total", "The user and system CPU time of the node's processes."
+)
+STORAGE_LOOP_SECONDS = CounterMeter(
+    "storage_loop_cpu_seconds_total",
+    "The CPU time of the event loop of the storage process, which can use only one core. "
+    "From about 0.6 seconds per second on, it limits the node.",
+)
+_LOOP_LAG = HistogramMeter(
+    "event_loop_lag_seconds",
+    "How long a callback waited for the event loop. Each process measures this whenever its metrics are collected; "
+    "tens of milliseconds mean that it is overloaded.",
 )
 RESIDENT_BYTES = GaugeMeter(
     "process_resident_memory_bytes",
@@ -42,9 +62,11 @@ class ReadMeters(ProcessQuery[ProcessReadings], frozen=True):
 
 
 def read_meters(core: Coordinator, _: ReadMeters) -> ProcessReadings:
-    """Returns a copy of the meters of this process."""
+    """Returns a copy of the meters of this process. It must run on the Trio thread."""
     times = os.times()
     CPU_SECONDS.series[()] = [times.user + times.system]
+    if isinstance(core, Core):
+        STORAGE_LOOP_SECONDS.series[()] = [time.thread_time()]
     with suppress(OSError):  # out of file descriptors
         RESIDENT_BYTES.set(int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE)
         _THREADS.set(sum(1 for _ in Path("/proc/self/task").iterdir()))
@@ -56,7 +78,13 @@ def read_meters(core: Coordinator, _: ReadMeters) -> ProcessReadings:
         for name, meter in METERS.items()
         if meter.series
     }
+    # The next reading includes the result. A timer for this purpose would wake an idle process.
+    trio.lowlevel.current_trio_token().run_sync_soon(_observe_lag, trio.current_time())
     return ProcessReadings(core.clock.proposer, readings)
+
+
+def _observe_lag(scheduled_at: float) -> None:
+    _LOOP_LAG.observe(trio.current_time() - scheduled_at)
 
 
 class NodeTotals:

@@ -156,6 +156,7 @@ def serve_requests(node, metrics):
         rises("shard_written_bytes_total", 24 * MIB),
         rises("rpc_requests_total", method="Submit"),
         rises("process_cpu_seconds_total"),
+        rises("storage_loop_cpu_seconds_total"),
         rises("process_resident_memory_bytes"),
     ):
         ask(node, "PUT", "/photos/large", os.urandom(16 * MIB))

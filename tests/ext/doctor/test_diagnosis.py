@@ -12,11 +12,17 @@ from cluster.state.backup import Backup, note_backup
 from cluster.state.config import Config
 from cluster.state.directory import StateDirectory
 from cluster.transport.tls.identity import make_authority
-from ext.doctor.hardware import DriveHardware, check_hardware
+from ext.doctor.hardware import (
+    STORAGE_LOAD_LIMIT,
+    DriveHardware,
+    check_hardware,
+    check_storage_load,
+)
 from ext.doctor.machine import check_certificates, check_limits, describe_system
 from ext.doctor.mounts import InspectedDrive, check_mounts
 from ext.doctor.operation import compare_systems
 from tests.support.certificates import make_files
+from tests.support.checkout import ROOT
 
 MOUNTS = parse_mounts(
     r"""1 0 8:1 / / rw - ext4 /dev/sda1 rw
@@ -117,3 +123,12 @@ def test_only_indexes_on_hard_disks_need_memory():
     assert "should have 18.0 GB of memory instead of 4.0" in warnings(on_ssd=False, memory=4e9)[0]
     assert not warnings(on_ssd=False, memory=20e9)
     assert not warnings(on_ssd=True, memory=4e9)
+
+
+def test_a_busy_storage_process_is_reported_from_the_load_at_which_the_alert_fires():
+    assert not list(check_storage_load(0.5))
+    [finding] = check_storage_load(0.75)
+    assert finding.severity == "warning"
+    assert "75% of a core" in finding.message
+    rules = (ROOT / "deploy/monitoring/alerts.yml").read_text()
+    assert f"storage_loop_cpu_seconds_total[5m]) > {STORAGE_LOAD_LIMIT}\n" in rules

@@ -46,7 +46,19 @@ def readings_after(good, failed=0):
         "s3_sent_bytes_total": {("GetObject",): [100 * good]},
         S3_FIRST_BYTE.name: {("GetObject",): latencies},
         "process_cpu_seconds_total": {(): [7 + good / 100]},
+        "storage_loop_cpu_seconds_total": {(): [3 + good / 200]},
     }
+
+
+def test_the_load_of_the_storage_process_is_that_of_the_last_minute():
+    history = TrafficHistory(0)
+    history.add(0, readings_after(0))
+    assert history.storage_load() == 0, "the start of the process does not count"
+    for now in range(2, 122, 2):
+        history.add(now, readings_after(160 * now))
+    for now, load in (120, 0.8), (150, 0.4), (180, 0):
+        history.add(now, readings_after(160 * 120))
+        assert history.storage_load() == pytest.approx(load)
 
 
 def test_current_rates_are_those_of_the_last_ten_seconds():
