@@ -15,6 +15,7 @@ from cluster.node.running import Node
 from ext.kubernetes.budgets import recount_empty_budgets
 from ext.kubernetes.client import KubernetesClient, KubernetesError, open_client
 from ext.kubernetes.fence import ReadinessFence
+from ext.kubernetes.machines import Machine, list_candidates
 from ext.kubernetes.pods import (
     Pod,
     grant_permits,
@@ -22,7 +23,7 @@ from ext.kubernetes.pods import (
     read_pods,
     withdraw_permits,
 )
-from ext.kubernetes.verdicts import Verdicts, list_candidates
+from ext.kubernetes.verdicts import Verdicts
 
 _ROUND_SECONDS = 3.0  # or one for each member, so that the load on each node stays the same
 _POLL_SECONDS = 0.25
@@ -85,11 +86,22 @@ class EvictionGuard:
         refusal = await self._verdicts.explain_refusal(pods, names)
         if not refusal:
             await grant_permits(client, pods, dict.fromkeys(names, "in-turn"))
-        elif all(pod.permit != "alone" for pod in pods):
-            spare = await self._verdicts.find_spare(list_candidates(pods))
-            if spare:
-                await grant_permits(client, pods, {spare: "alone"})
+        else:
+            await self._release_machine(client, pods)
         self._report(refusal)
+
+    async def _release_machine(self, client: KubernetesClient, pods: Sequence[Pod]) -> None:
+        """Gives "alone" to the pods of one machine that the store can spare, or completes an interrupted grant."""
+        holders = tuple(pod.name for pod in pods if pod.permit == "alone")
+        candidates = self._list_candidates(pods)
+        if holders in candidates:
+            return
+        if spare := await self._verdicts.find_spare(candidates):
+            await grant_permits(client, pods, dict.fromkeys(spare, "alone"))
+
+    def _list_candidates(self, pods: Sequence[Pod]) -> list[Machine]:
+        machines = self._verdicts.group([pod.name for pod in pods])
+        return list_candidates(pods, machines)
 
     async def _explain_doubt(self, pods: Sequence[Pod]) -> str:
         """Returns why the present permits must be withdrawn, or "" if they may stay."""
@@ -99,22 +111,25 @@ class EvictionGuard:
         if self._node.readiness_veto:
             return f"{self._name} has not checked the permits"
         if "alone" not in permits.values():
-            # All pods are ready, so the other guards search the repair queues for their own pods.
+            # All pods are ready, so the other guards search the repair queues for their own machines.
             return await self._verdicts.explain_refusal(pods, [self._name])
-        if len(permits) > 1 or permits.keys() - set(list_candidates(pods)):
+        candidates = self._list_candidates(pods)
+        if "in-turn" in permits.values() or not candidates:
             return "the pods are changing"
-        return await self._verdicts.explain_need(permits, permits)
+        return await self._verdicts.explain_need(candidates, permits)
 
     async def _guard_by_readiness(self) -> None:
         """Closes the budget without the API server, if it is open and should not be."""
         verdicts = self._verdicts
         names = verdicts.list_names()
+        machines = verdicts.group(names)
         is_budget_open = await read_own_permit() == "in-turn"
-        if not is_budget_open or not await verdicts.explain_need(names, names):
+        if not is_budget_open or not await verdicts.explain_need(machines, names):
             self._lift_fence()
             return
-        spare = await verdicts.find_spare(names)
-        must_leave = self._fence.must_be_unready(names, spare, trio.current_time())
+        spare = await verdicts.find_spare(machines)
+        spare_pod = spare[0] if spare else None
+        must_leave = self._fence.must_be_unready(names, spare_pod, trio.current_time())
         reason = "preventing evictions, because the API server cannot be told to refuse them"
         self._node.readiness_veto = reason if must_leave else ""
 

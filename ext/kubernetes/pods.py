@@ -11,7 +11,7 @@ import trio
 from ext.kubernetes.client import KubernetesClient, KubernetesError
 
 # A pod without a permit cannot be evicted. If all pods have "in-turn" and are ready, any one of them can. "alone" takes
-# a pod out of all budgets, so at most one pod may have it, and only while no other has a permit.
+# a pod out of all budgets, so only the pods of one machine may have it, and only while no other has a permit.
 Permit: TypeAlias = Literal["in-turn", "alone"]
 
 # An annotation whose only purpose is to change its object.
@@ -115,8 +115,8 @@ async def grant_permits(
 ) -> None:
     """Gives the pods exactly these permits, unless any pod has changed since it was read. Raises KubernetesError.
 
-    Every pod is changed by compare-and-set, in an order in which only the last change allows an eviction. So of two
-    guards that decide at the same time, at most one succeeds.
+    Every pod is changed by compare-and-set, and those that get no permit come first. So of two guards that decide
+    at the same time, at most one allows an eviction.
     """
     for pod in sorted(pods, key=lambda pod: (pod.name in permits, pod.permit != "alone")):
         metadata = {
