@@ -34,3 +34,16 @@ def test_the_settings_of_the_image_and_of_the_example_file_are_enough_for_a_star
     for config in load_config(None, image, {}), load_config(ROOT / "deploy/storectl.toml", {}, {}):
         assert config.address == ("", 9000)
         assert not config.peer_listen or peer_address(config)
+
+
+def test_the_template_unit_differs_from_the_plain_one_only_in_what_names_a_node():
+    def directives(name):
+        lines = (ROOT / "deploy" / name).read_text().splitlines()
+        return {line for line in lines if not line.startswith("#")}
+
+    plain = directives("storectl.service")
+    template = directives("storectl@.service")
+    own = {"Description", "RequiresMountsFor", "ExecStart", "StateDirectory"}
+    assert {line.partition("=")[0] for line in template - plain} == own
+    assert all("%i" in line for line in template - plain)
+    assert {line.partition("=")[0] for line in plain - template if "mnt-drive" not in line} == own

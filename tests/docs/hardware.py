@@ -18,6 +18,33 @@ GUIDE = f"""\
 systems, six drives and the code 4+2. Use them to plan, and expect a full disk to be slower.
 [`storectl doctor`](../how-to/diagnose.md) applies them to your nodes.
 
+## Cores
+
+Each node has one storage process, which takes part in every write, and which Python limits to about one core. Three
+nodes can therefore keep only two to seven cores each busy with writes, the more the larger the objects are. A larger
+machine [runs several nodes](../how-to/several-nodes-on-a-machine.md), each with drives of its own.
+
+Plan **one node for every four cores, but at most one for each SSD or for every four hard disks**. Eight cores for each
+suffice if the store mostly serves reads or large objects. Divide the cores among the nodes with `node.workers`.
+
+| Cores | Drives | Nodes | `node.workers` |
+|---:|---|---:|---:|
+| up to 7 | any | 1 | the default |
+| 8 | 2 SSDs, or 8 hard disks | 2 | 4 |
+| 16 | 4 hard disks | 1 | the default |
+| 16 | 12 hard disks | 3 | 5 |
+| 16 | 4 SSDs | 4 | 4 |
+| 32 | 4 SSDs | 4 | 8 |
+| 32 | 8 SSDs | 8 | 4 |
+
+These numbers are computed from CPU times on two cores. No larger machine was run. Every further node also costs memory
+and messages, so split a running store only when its storage processes are the limit. That is the case when
+`storectl_storage_loop_cpu_seconds_total` rises by more than {figures.STORAGE_LOAD_LIMIT} a second. `storectl doctor` then warns, and so does
+[an alert](../how-to/alerts.md#storectlstorageprocessbusy).
+
+A running store [is split](../how-to/several-nodes-on-a-machine.md#split-a-running-store) without downtime. You name the
+machine of every node, start the new nodes, and move the disks to them one by one.
+
 ## Disks and file systems
 
 Give each drive a disk of its own, without RAID. Avoid shingled (SMR) disks, network file systems, and mount options

@@ -29,6 +29,29 @@ def test_a_machine_dies(kubernetes, release):
         release.wait_evictable(0, 1, 2)
 
 
+def test_pods_that_share_a_machine_are_one_failure_domain(kubernetes, release):
+    def list_pods(machine):
+        return {pod for pod in range(6) if release.pod(pod)["spec"].get("nodeName") == machine}
+
+    with release.start("--set drives.count=1,erasure=2+1").in_use():
+        for value in "podsPerMachine=2", "replicas=6":
+            release.upgrade(f"--set {value}")
+            release.wait_ready()
+        release.wait_evictable(*range(6))
+        pods = {machine: list_pods(machine) for machine in kubernetes.machines.zones}
+        assert [len(numbers) for numbers in pods.values()] == [2, 2, 2]
+        assert {node["name"]: node["machine"] for node in release.list_nodes()} == {
+            f"storectl-{pod}": machine for machine in pods for pod in pods[machine]
+        }
+
+        machine = max(pods)
+        run(f"kubectl drain {machine} --delete-emptydir-data --timeout={PATIENCE_SECONDS}s")
+        release.wait_evictable(*pods[machine])
+        kubernetes.machines.replace(machine)
+        release.wait_ready()
+        release.wait_evictable(*range(6))
+
+
 def test_the_store_grows_and_shrinks(kubernetes, release):
     with release.start().in_use():
         first = [release.pod(number)["metadata"]["uid"] for number in range(3)]

@@ -59,6 +59,7 @@ def test_helm_finds_no_fault(values):
         ("podLabels.storectl/evictable=alone", "the chart sets storectl/evictable itself"),
         ("metrics.serviceMonitor.enabled=true", "could not read /metrics"),
         ("persistence.existingClaim=minio", "set replicas to 1"),
+        ("podsPerMachine=2", "Set node.workers in settings"),
         ("serviceAccount.create=false", "an account of its own"),
     ],
 )

@@ -17,6 +17,10 @@ image:
 # The number of nodes. It can be raised at any time. Before you lower it, retire and remove the last nodes.
 replicas: 3
 
+# The most pods on one machine, which then count as one failure domain. More than 1 replaces antiAffinity.required, and
+# needs Kubernetes 1.27, and the setting node.workers or a CPU limit. docs/reference/hardware.md says how many suit.
+podsPerMachine: 1
+
 # The erasure code of a new cluster, such as 4+2. If empty, it depends on the numbers of nodes and drives.
 # `storectl layout code` changes it later.
 erasure: ""

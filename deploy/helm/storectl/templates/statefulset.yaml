@@ -20,7 +20,11 @@
 {{- $_ := set $settings "s3.tls_certificate" "/etc/storectl/secrets/tls.crt" }}
 {{- $_ := set $settings "s3.tls_key" "/etc/storectl/secrets/tls.key" }}
 {{- end }}
-{{- $reserved := concat (keys $settings) (list "node.name" "node.drives" "node.state" "node.peer_address" "kubernetes.zone_label" (and .Values.erasure "node.erasure")) }}
+{{- $sharesMachines := gt (int .Values.podsPerMachine) 1 }}
+{{- if and $sharesMachines (not (get .Values.settings "node.workers")) (not ((.Values.resources).limits).cpu) }}
+{{- fail "podsPerMachine: each pod would start a process for every core of its machine. Set node.workers in settings, or resources.limits.cpu" }}
+{{- end }}
+{{- $reserved := concat (keys $settings) (list "node.name" "node.drives" "node.state" "node.peer_address" "kubernetes.zone_label" (and .Values.erasure "node.erasure") (and $sharesMachines "node.machine")) }}
 {{- range keys .Values.settings }}
 {{- if has . $reserved }}
 {{- fail (printf "settings: the chart sets %s itself" .) }}
@@ -73,7 +77,13 @@ spec:
       priorityClassName: {{ . | quote }}
       {{- end }}
       {{- $peers := dict "labelSelector" (dict "matchLabels" $selector) }}
-      {{- with .Values.topologySpreadConstraints }}
+      {{- $constraints := .Values.topologySpreadConstraints | default list }}
+      {{- if $sharesMachines }}
+      {{- /* With fewer machines than minDomains, the skew is counted from 0, so that maxSkew limits the pods on each. */}}
+      {{- $limit := dict "topologyKey" .Values.antiAffinity.topologyKey "maxSkew" (int .Values.podsPerMachine) "minDomains" 100000 "whenUnsatisfiable" "DoNotSchedule" }}
+      {{- $constraints = append $constraints $limit }}
+      {{- end }}
+      {{- with $constraints }}
       topologySpreadConstraints:
         {{- range . }}
         - {{- hasKey . "labelSelector" | ternary dict $peers | merge (deepCopy .) | toYaml | nindent 10 }}
@@ -82,8 +92,9 @@ spec:
       {{- $term := merge (dict "topologyKey" .Values.antiAffinity.topologyKey) $peers }}
       {{- $affinity := .Values.affinity | default dict | deepCopy }}
       {{- $apart := $affinity.podAntiAffinity | default dict }}
-      {{- $rule := printf "%sDuringSchedulingIgnoredDuringExecution" (.Values.antiAffinity.required | ternary "required" "preferred") }}
-      {{- $entry := .Values.antiAffinity.required | ternary $term (dict "weight" 100 "podAffinityTerm" $term) }}
+      {{- $isRequired := and .Values.antiAffinity.required (not $sharesMachines) }}
+      {{- $rule := printf "%sDuringSchedulingIgnoredDuringExecution" ($isRequired | ternary "required" "preferred") }}
+      {{- $entry := $isRequired | ternary $term (dict "weight" 100 "podAffinityTerm" $term) }}
       {{- $_ := append (get $apart $rule | default list) $entry | set $apart $rule | set $affinity "podAntiAffinity" }}
       affinity: {{- toYaml $affinity | nindent 8 }}
       {{- with .Values.initContainers }}
@@ -117,6 +128,11 @@ spec:
             - name: POD_IPS
               valueFrom:
                 fieldRef: {fieldPath: status.podIPs}
+            {{- if $sharesMachines }}
+            - name: STORECTL_NODE_MACHINE
+              valueFrom:
+                fieldRef: {fieldPath: spec.nodeName}
+            {{- end }}
             - name: SEEDS
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}, key: seeds}
