@@ -223,7 +223,10 @@ def chaos_kill_gateway(*, i_may_lose_data: bool, state: Path | None) -> None:
     except (OSError, ValueError) as error:
         fail(f"no node is running at {directory}: {error}", exits.UNREACHABLE)
     if not was_killed:
-        fail("this node has no gateways: start it with --workers 2 or more", exits.NOT_FOUND)
+        fail(
+            "no gateway is running: a node starts them under load, and only with --workers 2 or more",
+            exits.NOT_FOUND,
+        )
 
 
 def _network_command(name: str, help_text: str, *, is_cut_off: bool) -> None:

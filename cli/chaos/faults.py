@@ -5,10 +5,14 @@ import os
 import random
 import shutil
 import signal
-from contextlib import suppress
+import socket
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from cli.client import send_request
+from cli.serve.demand import MANY_REQUESTS
 from cli.serve.supervisor import GATEWAY_NAME, find_children
 from cluster.admin.api.faults import (
     DriveFaultKind,
@@ -21,6 +25,7 @@ from cluster.state.directory import ENDPOINT_FILE
 MARK = "made-by-storectl-chaos"  # marks a directory tree whose stores are disposable
 _AWAY = ".killed"  # suffix of the directory of a killed drive
 _DAMAGED_BYTES = 8
+_READ_SECONDS = 0.05  # for a node to read what it was sent
 
 
 def kill_drive(directory: Path) -> None:
@@ -65,6 +70,20 @@ def signal_node(state: Path, number: signal.Signals) -> None:
     for pid in (node, *find_children(node).values()):
         with suppress(ProcessLookupError):  # it has ended with its parent
             os.kill(pid, number)
+
+
+def demand_gateways(connect: Callable[[], socket.socket]) -> None:
+    """Makes a node start its gateways, by beginning many requests at once. Raises OSError.
+
+    `connect` returns a new connection to the S3 port. The gateways then run for some minutes.
+    """
+    with ExitStack() as stack:
+        connections = [stack.enter_context(connect()) for _ in range(MANY_REQUESTS)]
+        for connection in connections:
+            connection.sendall(b"GET /-/live HTTP/1.1\r\nHost: localhost\r\n")
+        time.sleep(_READ_SECONDS)
+        connections[-1].sendall(b"\r\n")
+        connections[-1].recv(1)
 
 
 def kill_gateway(state: Path, rng: random.Random) -> bool:

@@ -1,8 +1,10 @@
 """The scenarios of a chaos run. Each function injects one fault, waits, and clears it."""
 
+import socket
 import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Literal, NamedTuple
 
 from cli.chaos import faults
@@ -78,9 +80,11 @@ def _kill_node(_: ChaosCluster, drive: ChaosDrive) -> None:
 
 
 def _kill_gateways(cluster: ChaosCluster, drive: ChaosDrive) -> None:
+    host, _, port = drive.node.s3.rpartition(":")
     for _ in range(3):
-        faults.kill_gateway(drive.node.state, cluster.rng)
+        faults.demand_gateways(partial(socket.create_connection, (host, int(port))))
         time.sleep(2)
+        faults.kill_gateway(drive.node.state, cluster.rng)
 
 
 def _cut_off_node(_: ChaosCluster, drive: ChaosDrive) -> None:

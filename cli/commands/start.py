@@ -59,7 +59,7 @@ from cli.target import refuse_remote
     "--workers",
     type=click.IntRange(min=1),
     metavar="N",
-    help="The number of processes that serve clients. The default depends on the cores and the memory.",
+    help="The most processes that serve clients under load. The default depends on the cores and the memory.",
 )
 @LOCAL_STATE
 @click.option(

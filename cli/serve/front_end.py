@@ -1,7 +1,7 @@
 """The S3 front end of one process: the HTTP server and the S3 API, on that process's view of the store."""
 
 import random
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -58,8 +58,12 @@ class FrontEnd:
         extensions: Iterable[Extension],
         execute: AdminExecutor,
         number: int = 0,
+        on_request: Callable[[Hashable], None] | None = None,
     ) -> None:
-        """`refusal` returns why all requests get 503, if they do. `number` identifies the process; see SharedState."""
+        """`refusal` returns why all requests get 503, if they do. `number` identifies the process; see SharedState.
+
+        `on_request` is called with the connection on which a request begins.
+        """
         self._certificate = certificate
         self._log = log
         self._shared = shared
@@ -89,8 +93,10 @@ class FrontEnd:
             emit=runtime.emit,
             certificate=certificate,
             counts=shared.connections.for_process(number),
+            on_request=on_request,
         )
         self.serve = self._server.serve
+        self.take_clients = self._server.take_clients
         self.stop = self._server.stop
         self.delegated: DelegatedS3 = DelegatedS3(self.service, context)
 

@@ -2,6 +2,7 @@
 
 import signal
 import socket
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from functools import partial
@@ -33,6 +34,7 @@ from cluster.node.gateways.messages import (
     GatewayUpdate,
     HealthCheckName,
     ListShardLinks,
+    ProcessReport,
     StorageReply,
 )
 from cluster.node.gateways.shard_files import ShardFiles
@@ -68,7 +70,7 @@ def run_gateway(
     number: int,
     sockets: list[socket.socket],
 ) -> None:
-    """Runs a gateway until its node stops, its storage process closes the channel, or it receives SIGTERM.
+    """Runs a gateway until its storage process stops it or closes the channel, or until it receives SIGTERM.
 
     Args:
         config: The settings at the node's start. The storage process sends the current ones.
@@ -116,6 +118,7 @@ class _Gateway:
         self._files: ShardFiles
         self._front_end: FrontEnd
         self._network: PeerTransport | None = None
+        self._has_reached_peers = False
 
     async def run(self) -> None:
         """See run_gateway."""
@@ -132,7 +135,7 @@ class _Gateway:
             nursery.cancel_scope.cancel()
 
     async def _serve(self) -> None:
-        """Opens this process's view of the store, and serves clients until the node has stopped."""
+        """Opens this process's view of the store, and serves clients until it is stopped."""
         process = self._update.process
         config = _CONFIG.decode(process.config)
         transport = GatewayTransport(self._update.node.node, self._channel)
@@ -153,6 +156,7 @@ class _Gateway:
             await self._apply(self._update)
             nursery.start_soon(keep_all_running, self._list_services(), self._emit)
             self._front_end = self._make_front_end(config, process.s3_certificate)
+            self._front_end.take_clients(is_wanted=False)
             tune_garbage_collector()
             await self._core.wait_for_peers(_PEERS_SECONDS)
             nursery.start_soon(self._stop_at, signals)
@@ -174,12 +178,17 @@ class _Gateway:
             FileOps(),
             config.drive_timeout_seconds,
         )
+        settings = core_settings(
+            self._shared.for_process(config),
+            self._shared.write_locks,
+            is_restart=self._update.process.is_successor,
+        )
         self._core = GatewayCore(
             state,
             transport=transport,
             runtime=self._runtime,
             nursery=nursery,
-            settings=core_settings(self._shared.for_process(config), self._shared.write_locks),
+            settings=settings,
             writes=WriteCounts(state.node, self._shared.write_counters),
             files=self._files,
         )
@@ -246,13 +255,13 @@ class _Gateway:
         async for _ in signals:
             self._front_end.stop()
 
-    async def _answer(self, request: GatewayUpdate | EncodedQuery) -> GatewayReport | bytes:
+    async def _answer(self, request: GatewayUpdate | EncodedQuery) -> ProcessReport | bytes:
         if isinstance(request, EncodedQuery):
             return self._core.queries.answer_encoded(request)
         return await self._answer_update(request)
 
-    async def _answer_update(self, update: GatewayUpdate) -> GatewayReport:
-        """Applies an update. The first answer tells the storage process that this gateway accepts clients."""
+    async def _answer_update(self, update: GatewayUpdate) -> ProcessReport:
+        """Applies an update. The first answer tells the storage process that this gateway is running."""
         if not self._has_update.is_set():
             self._update = update
             self._has_update.set()
@@ -261,6 +270,7 @@ class _Gateway:
         if update.process.drive_paths != before.drive_paths:  # a drive was opened or closed
             await self._core.peers.node(self._core.me).refresh_drives()
         report = await self._apply(update)
+        self._follow_demand()
         if update.process.is_stopping:
             self._front_end.stop()
         if update.process.reloads > before.reloads:
@@ -268,7 +278,21 @@ class _Gateway:
             self._log.configure(config)
             self._recorder.configure(config)
             await self._front_end.configure(config)
-        return replace(report, is_ready=False) if update.process.refusal else report
+        has_clients = self._shared.connections.for_process(self._number).own > 0
+        has_dedicated = self._network is not None and self._network.serves_dedicated
+        return ProcessReport(
+            view=replace(report, is_ready=False) if update.process.refusal else report,
+            cpu_seconds=time.process_time(),
+            has_connections=has_clients or has_dedicated,
+        )
+
+    def _follow_demand(self) -> None:
+        """Takes clients while the node wants that, but not before this process serves them as well as the others."""
+        self._has_reached_peers = self._has_reached_peers or self._core.reaches_peers()
+        is_wanted = self._update.process.takes_clients and self._has_reached_peers
+        self._front_end.take_clients(is_wanted=is_wanted)
+        if self._network is not None:
+            self._network.keeps_dedicated = is_wanted
 
     async def _apply(self, update: GatewayUpdate) -> GatewayReport:
         if update.node.number >= self._update.node.number:

@@ -1,20 +1,25 @@
-"""Keeps a node's gateways running, and serves their RPCs. Runs in the storage process."""
+"""Starts and ends a node's gateways as its load requires, and serves their RPCs. Runs in the storage process."""
 
 import os
 import socket
+import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 
+import attrs
 import msgspec
 import trio
 
+from cli.serve.demand import Demand
+from cli.serve.front_end import FrontEnd
 from cli.serve.runtime import SystemRuntime
 from cli.serve.shared_state import SharedState
 from cli.serve.supervisor import GATEWAY_EXIT, START_GATEWAY, describe_exit
 from cluster.admin.service import AdminService
-from cluster.base.meters import CounterMeter
+from cluster.base.meters import CounterMeter, GaugeMeter
 from cluster.base.supervision import keep_running
 from cluster.drives.drive import ANSWERING
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel
@@ -28,21 +33,40 @@ from cluster.node.gateways.messages import (
     GatewayUpdate,
     ListShardLinks,
     NodeState,
+    ProcessReport,
     ProcessState,
     StorageReply,
 )
 from cluster.node.health import NodeHealth
 from cluster.state.config import Config
+from cluster.transport.base import TransportError
 from cluster.transport.claims import CLAIMS
+from cluster.transport.dedicated.handover import SocketHandover
 from s3.http.certificate import Certificate
+from s3.http.connection_counts import ConnectionCounts
 
 _RETRY_SECONDS = 1.0  # restart delay for a gateway that exited before it ever answered
 _EXIT_SECONDS = 3.0  # time for a gateway to exit after its grace period for requests
+# A gateway that is no longer needed exits this long after its last connection. By then it has finished the work that
+# outlives a request, and its meters have been read.
+_LINGER_SECONDS = 30.0
+_RELIEVING_GATEWAYS = 2  # with fewer, the storage process has time for its share of the clients
 _Request = GatewayRequest | FileRequests | ListShardLinks
 _REQUESTS = msgspec.msgpack.Decoder(_Request)
-_REPORTS = msgspec.msgpack.Decoder(GatewayReport)
+_REPORTS = msgspec.msgpack.Decoder(ProcessReport)
 _ANSWERS = msgspec.msgpack.Decoder(bytes)
 _RESTARTS = CounterMeter("gateway_restarts_total", "Gateways that have exited and were replaced.")
+_RUNNING = GaugeMeter("gateways", "Gateways that are running. A quiet node has none.")
+
+
+class GatewaysStart(msgspec.Struct, frozen=True):
+    """Event: the node's load needs more than the storage process."""
+
+    gateways: int
+
+
+class GatewaysEnd(msgspec.Struct, frozen=True):
+    """Event: the node has been quiet for minutes. Its gateways finish their requests, and exit."""
 
 
 class GatewayReplaced(msgspec.Struct, frozen=True):
@@ -78,15 +102,31 @@ class SupervisorClient:
                 self._sock, [START_GATEWAY.pack(number)], [sock.fileno() for sock in sockets]
             )
 
-    async def wait_for_exit(self) -> tuple[int, str]:
-        """Waits until a gateway exits. Returns its number and a description of its exit status."""
+    async def wait_for_exit(self) -> tuple[int, int]:
+        """Waits until a gateway exits. Returns its number, and its exit status or negated signal."""
         await trio.lowlevel.wait_readable(self._sock)
         number, status = GATEWAY_EXIT.unpack(self._sock.recv(GATEWAY_EXIT.size))
-        return number, describe_exit(status)
+        return number, status
+
+
+@attrs.define(eq=False)
+class _Gateway:
+    """One gateway process, as the storage process sees it. Times are Trio's."""
+
+    number: int
+    channel: GatewayChannel
+    counts: ConnectionCounts
+    is_successor: bool  # it replaces one that has died
+    needed_at: float  # when it was last wanted, or had a connection
+    reported_at: float
+    cpu_seconds: float = 0.0  # in that report
+    has_answered: trio.Event = attrs.field(factory=trio.Event)
+    is_introduced: bool = False  # see GatewayGroup.introduce
+    is_dismissed: bool = False  # it has been told to exit, because it is no longer needed
 
 
 class GatewayPool:
-    """The gateways of a running node, numbered from 1 to `shared.gateways`."""
+    """The gateways of a running node, numbered from 1 to `shared.gateways`. They run while `demand` is high."""
 
     def __init__(
         self,
@@ -109,40 +149,49 @@ class GatewayPool:
         self._encoded_config = msgspec.msgpack.encode(config)
         self._reloads = 0
         self._listeners: list[trio.socket.SocketType] = []
+        self._front_end: FrontEnd | None = None  # of the storage process, once it serves clients
         self._serving = trio.CancelScope()
-        self._is_stopping = self._is_drained = False
+        self._is_stopping = False
+        self._is_drained = False
+        self._accepting: deque[SocketHandover] = (
+            deque()
+        )  # one for each gateway that accepts clients
+        self._unneeded = trio.lowlevel.ParkingLot()  # where the tasks of absent gateways wait
+        self.demand = Demand(
+            now=trio.current_time,
+            cpu_seconds=time.process_time,
+            count_requests=shared.connections.count_busy,
+            on_change=self._follow_demand,
+        )
+        if self._node.member is not None:
+            self._accepting = self._node.member.transport.gateways
+            self._node.member.transport.on_dedicated_rpc = self.demand.note_request
+        _RUNNING.set(0)
 
     async def serve(
         self,
         listeners: Sequence[trio.SocketListener],
+        front_end: FrontEnd,
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Runs the gateways on the S3 port until `stop` is called and they have finished their requests.
+        """Runs gateways on the S3 port as needed, until `stop` is called and they have finished their requests.
 
-        The task counts as started once every gateway accepts clients. `stop` closes the listeners.
+        `front_end` serves the same port in this process. `stop` closes the listeners.
         """
         self._listeners = [listener.socket for listener in listeners]
+        self._front_end = front_end
+        task_status.started()
         async with trio.open_nursery() as reports:
             reports.start_soon(self._log_exits)
-            if self._certificate is not None and not self._shared.storage_serves:
-                reports.start_soon(self._supervise, self._certificate.watch, "the certificate")
             with self._serving:
                 async with trio.open_nursery() as nursery:
-                    started = [trio.Event() for _ in range(self._shared.gateways)]
-                    for number, event in enumerate(started, 1):
-                        keep = partial(self._keep_gateway, number, event)
-                        nursery.start_soon(self._supervise, keep, "a gateway")
-                    for event in started:
-                        await event.wait()
-                    task_status.started()
+                    for number in range(1, self._shared.gateways + 1):
+                        nursery.start_soon(self._supervise, partial(self._keep_gateway, number))
             reports.cancel_scope.cancel()
 
     async def configure(self, config: Config) -> None:
         """Makes all gateways apply the reloadable settings and reload the TLS certificate."""
-        # A storage process that serves clients keeps its certificate current in its front end.
-        if self._certificate is not None and not self._shared.storage_serves:
-            await self._certificate.reload(Path(config.tls_certificate), Path(config.tls_key))
         self._config = config
         self._encoded_config = msgspec.msgpack.encode(config)
         self._reloads += 1
@@ -152,6 +201,7 @@ class GatewayPool:
         """Makes all gateways stop accepting clients, and answer their requests in flight. `release` must follow."""
         self._is_stopping = True
         self._serving.deadline = trio.current_time() + self._config.stop_seconds + _EXIT_SECONDS
+        self._unneeded.unpark_all()
         self._node.core.gateways.wake()
         for listener in self._listeners:
             listener.close()
@@ -161,58 +211,113 @@ class GatewayPool:
         self._is_drained = True
         self._node.core.gateways.wake()
 
-    async def _supervise(self, work: Callable[[], Awaitable[None]], task: str) -> None:
-        await keep_running(work, task=task, emit=self._runtime.emit)
+    def _follow_demand(self) -> None:
+        is_high = self.demand.is_high
+        self._runtime.emit(GatewaysStart(self._shared.gateways) if is_high else GatewaysEnd())
+        self._unneeded.unpark_all()
+        self._node.core.gateways.wake()
+        self._divide_clients()
+
+    def _divide_clients(self) -> None:
+        """Lets this process serve clients, unless it needs its time for the RPCs of the gateways."""
+        is_relieved = self.demand.is_high and len(self._accepting) >= _RELIEVING_GATEWAYS
+        if self._front_end is not None:
+            self._front_end.take_clients(is_wanted=not is_relieved)
+
+    async def _supervise(self, work: Callable[[], Awaitable[None]]) -> None:
+        await keep_running(work, task="a gateway", emit=self._runtime.emit)
 
     async def _log_exits(self) -> None:
         while True:
-            number, reason = await self._supervisor.wait_for_exit()
-            if not self._is_stopping:
+            number, status = await self._supervisor.wait_for_exit()
+            if status and not self._is_stopping:
                 _RESTARTS.add()
-                self._runtime.emit(GatewayReplaced(number, reason))
+                self._runtime.emit(GatewayReplaced(number, describe_exit(status)))
 
-    async def _keep_gateway(self, number: int, started: trio.Event) -> None:
+    async def _keep_gateway(self, number: int) -> None:
+        """Runs one gateway whenever it is needed.
+
+        One that dies is replaced in any case, because its successor makes all nodes look for the hints that it lost.
+        """
+        has_died = False
         while not self._is_stopping:
-            has_answered = await self._run_gateway(number, started)
-            if not has_answered and not self._is_stopping:
+            if not has_died and not self.demand.is_high:
+                await self._unneeded.park()
+                continue
+            gateway = _Gateway(
+                number,
+                await self._start_gateway(number),
+                self._shared.connections.for_process(number),
+                is_successor=has_died,
+                needed_at=trio.current_time(),
+                reported_at=trio.current_time(),
+            )
+            await self._run_gateway(gateway)
+            has_died = not gateway.is_dismissed
+            if not gateway.has_answered.is_set() and not self._is_stopping:
                 await trio.sleep(_RETRY_SECONDS)
-        started.set()
 
-    async def _run_gateway(self, number: int, started: trio.Event) -> bool:
-        """Starts a gateway, and serves it until it ends or hangs. Returns whether it has ever answered."""
+    async def _run_gateway(self, gateway: _Gateway) -> None:
+        """Serves a gateway until it exits or hangs."""
         core = self._node.core
-        has_answered = False
-        channel = await self._start_gateway(number)
-        cleanup = ExitStack()
+        channel = gateway.channel
         leases = GatewayLeases(lambda: self._node.slots.by_id)
-        cleanup.callback(leases.revoke_all)
-
-        async def send(state: NodeState) -> GatewayReport:
-            nonlocal has_answered
-            report = await channel.ask(GatewayUpdate(state, self._describe_process()), _REPORTS)
-            if not has_answered and (member := self._node.member) is not None:
-                member.transport.gateways.append(channel.handover)
-                cleanup.callback(member.transport.gateways.remove, channel.handover)
-            has_answered = True
-            core.gateways.serving[number] = partial(channel.ask, replies=_ANSWERS)
-            started.set()
-            return report
 
         async def watch() -> None:
-            await core.gateways.follow(send, channel.heard_at)
-            self._runtime.emit(GatewayHangs(number))
+            await core.gateways.follow(partial(self._update, gateway), channel.heard_at)
+            self._runtime.emit(GatewayHangs(gateway.number))
             nursery.cancel_scope.cancel()
 
         answer = partial(self._answer, leases)
         serve = partial(core.server.handle, core.me)
-        with cleanup:
+        _RUNNING.add(1)
+        try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(watch)
+                nursery.start_soon(self._introduce, gateway)
                 await channel.run(_REQUESTS, answer, self._runtime.emit, serve)
                 nursery.cancel_scope.cancel()
-        core.gateways.serving.pop(number, None)
-        self._shared.connections.for_process(number).clear()
-        return has_answered
+        finally:
+            _RUNNING.add(-1)
+            leases.revoke_all()
+            core.gateways.serving.pop(gateway.number, None)
+            gateway.counts.clear()
+            self._note_accepting(gateway)
+
+    async def _introduce(self, gateway: _Gateway) -> None:
+        group = self._node.core.gateways
+        await gateway.has_answered.wait()
+        with suppress(TransportError):  # it has exited
+            await group.introduce(gateway.number, partial(gateway.channel.ask, replies=_ANSWERS))
+            gateway.is_introduced = True
+            group.wake()
+
+    async def _update(self, gateway: _Gateway, state: NodeState) -> GatewayReport:
+        """Sends a heartbeat, and acts on the reply. Raises TransportError."""
+        update = GatewayUpdate(state, self._describe_process(gateway))
+        report = await gateway.channel.ask(update, _REPORTS)
+        now = trio.current_time()
+        gateway.has_answered.set()
+        self.demand.note_gateway(
+            report.cpu_seconds - gateway.cpu_seconds, now - gateway.reported_at
+        )
+        gateway.cpu_seconds = report.cpu_seconds
+        gateway.reported_at = now
+        if self.demand.is_high or report.has_connections:
+            gateway.needed_at = now
+        elif now - gateway.needed_at >= _LINGER_SECONDS:
+            gateway.is_dismissed = True
+        self._note_accepting(gateway)
+        return report.view
+
+    def _note_accepting(self, gateway: _Gateway) -> None:
+        """Hands the dedicated connections of other nodes to a gateway for as long as it accepts clients."""
+        handover = gateway.channel.handover
+        if gateway.counts.is_accepting and handover not in self._accepting:
+            self._accepting.append(handover)
+        elif not gateway.counts.is_accepting and handover in self._accepting:
+            self._accepting.remove(handover)
+        self._divide_clients()
 
     async def _start_gateway(self, number: int) -> GatewayChannel:
         """Raises OSError if this process is out of file descriptors."""
@@ -226,7 +331,7 @@ class GatewayPool:
             )
             return GatewayChannel([ours.dup() for ours, _ in pairs], is_gateway=False)
 
-    def _describe_process(self) -> ProcessState:
+    def _describe_process(self, gateway: _Gateway) -> ProcessState:
         node = self._node
         transport = None if node.member is None else node.member.transport
         credentials = None
@@ -238,8 +343,10 @@ class GatewayPool:
             config=self._encoded_config,
             reloads=self._reloads,
             refusal=node.describe_refusal(),
-            is_stopping=self._is_stopping,
-            is_drained=self._is_drained,
+            takes_clients=self.demand.is_high and gateway.is_introduced,
+            is_successor=gateway.is_successor,
+            is_stopping=self._is_stopping or gateway.is_dismissed,
+            is_drained=self._is_drained or gateway.is_dismissed,
             credentials=credentials,
             s3_certificate=None if self._certificate is None else self._certificate.pem,
             drive_paths={

@@ -91,7 +91,7 @@ async def serve(
 ) -> None:
     """Runs a node until SIGINT or SIGTERM. SIGHUP reloads its certificate and its reloadable settings.
 
-    `supervisor` starts the gateways, and is None if the node has none. Raises ConfigError, QuorumError, or OSError if
+    `supervisor` starts the gateways, and is None for one worker. Raises ConfigError, QuorumError, or OSError if
     the S3 address is in use.
     """
     install_resolver()
@@ -149,7 +149,7 @@ class _Running:
         self._node: Node | None = None  # once it serves clients
         self._certificate: Certificate | None = None
         self._front_end: FrontEnd | None = None
-        self._s3_servers: list[FrontEnd | GatewayPool] = []
+        self._gateways: GatewayPool | None = None
         self._admin_listener: AdminListener | None = None
         self._appliers: list[DeclarationApplier] = []
         self._creating: list[trio.CancelScope] = []  # see `_create_entry`
@@ -186,10 +186,9 @@ class _Running:
             config = self._config = settings.current
             self._log.configure(config)
             self._recorder.configure(config)
-            for server in self._s3_servers:
-                await server.configure(config)
-            if self._front_end is not None and self._front_end not in self._s3_servers:
-                await self._front_end.configure(config)
+            for server in (self._front_end, self._gateways):
+                if server is not None:
+                    await server.configure(config)
             if self._admin_listener is not None:
                 self._admin_listener.configure(config)
             for applier in self._appliers:
@@ -258,7 +257,7 @@ class _Running:
             "idle memory": functools.partial(
                 free_memory_when_idle,
                 node.core.drop_caches,
-                lambda: len(node.core.layout.nodes) - 1 + self._shared.gateways,
+                lambda: len(node.core.layout.nodes) - 1 + len(node.core.gateways.serving),
             ),
         }
         for name, extension in self._extensions.items():
@@ -282,6 +281,7 @@ class _Running:
         listeners = early or await _open_port(self._config.address, "node.listen")
         self._s3_url = _url(self._config, self._config.address, listeners)
         service = AdminService(node, self._operations, self._emit)
+        self._gateways = self._make_gateways(service)
         front_end = self._front_end = self._make_front_end(node, service)
         node.core.server.on_forward = service.answer_peer
         volume_import = self._launch.volume_import
@@ -289,7 +289,6 @@ class _Running:
             node.import_status = self._stage = IMPORTING
         s3 = front_end.delegated.with_refusal(lambda: node.import_status)
         admin = self._admin_server(admin_socket.AdminHandler(self._operations, service.execute, s3))
-        self._s3_servers = self._make_s3_servers(service, front_end)
         async with front_end.running_extensions(), trio.open_nursery() as nursery:
 
             async def open_socket() -> None:
@@ -309,8 +308,9 @@ class _Running:
                 )
             self._is_imported.set()
             await self._start_appliers(node, nursery)
-            for server in self._s3_servers:
-                await nursery.start(server.serve, _duplicate(listeners))
+            if self._gateways is not None:
+                await nursery.start(self._gateways.serve, _duplicate(listeners), front_end)
+            await nursery.start(front_end.serve, _duplicate(listeners))
             is_open.set()
             site = front_end.listener_site(lambda: self._config, self._is_stopping)
             for extension in self._extensions.values():
@@ -329,14 +329,14 @@ class _Running:
     async def _drain(self, node: Node, admin: HttpServer) -> None:
         for scope in self._creating:
             scope.cancel()
-        for component in (*self._appliers, admin, self._admin_listener, *self._s3_servers):
+        servers = (admin, self._admin_listener, self._front_end, self._gateways)
+        for component in (*self._appliers, *servers):
             if component is not None:
                 component.stop()
         # The drives stay open for the uploads of other nodes that are in flight.
         await node.core.maintenance.drain(self._config.stop_seconds)
-        for server in self._s3_servers:
-            if isinstance(server, GatewayPool):
-                server.release()
+        if self._gateways is not None:
+            self._gateways.release()
 
     async def _hold_requests(
         self,
@@ -426,7 +426,7 @@ class _Running:
         return S3Port(self._config, self._s3_url, self._front_end.delegated)
 
     def _make_front_end(self, node: Node, service: AdminService) -> FrontEnd:
-        """Returns this process's S3 front end, which serves admin callers even if gateways serve the S3 port."""
+        """Returns this process's S3 front end, which also serves admin callers."""
         return FrontEnd(
             self._config,
             node.core,
@@ -438,27 +438,21 @@ class _Running:
             shared=self._shared,
             extensions=self._extensions.values(),
             execute=service.execute,
+            on_request=None if self._gateways is None else self._gateways.demand.note_request,
         )
 
-    def _make_s3_servers(
-        self, service: AdminService, front_end: FrontEnd
-    ) -> list[FrontEnd | GatewayPool]:
-        """Returns what accepts the clients of the S3 port: the gateways, this process, or both."""
-        servers: list[FrontEnd | GatewayPool] = []
-        if self._supervisor is not None:
-            pool = GatewayPool(
-                service,
-                NodeHealth(service.node),
-                self._config,
-                self._runtime,
-                self._shared,
-                self._supervisor,
-                self._certificate,
-            )
-            servers.append(pool)
-        if self._shared.storage_serves:
-            servers.append(front_end)
-        return servers
+    def _make_gateways(self, service: AdminService) -> GatewayPool | None:
+        if self._supervisor is None:
+            return None
+        return GatewayPool(
+            service,
+            NodeHealth(service.node),
+            self._config,
+            self._runtime,
+            self._shared,
+            self._supervisor,
+            self._certificate,
+        )
 
     async def _create_entry(
         self, name: str, create: Callable[[], Awaitable[None]], nursery: trio.Nursery

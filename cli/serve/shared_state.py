@@ -1,4 +1,4 @@
-"""Decides how many processes a node has, and creates their shared memory (ADR 24)."""
+"""Decides how many processes a node may have, and creates their shared memory (ADR 24)."""
 
 import mmap
 
@@ -13,8 +13,6 @@ from cluster.state.config import BUFFERS_MIB, MIN_BUFFERS_MIB, Config
 from s3.http.connection_counts import ConnectionCounts
 from s3.http.rate_limits import RateTable
 
-# Up to this many workers, the storage process is one of them. Beyond that, serving the gateways keeps it busy.
-_FEW_WORKERS = 2
 _WORKER_BYTES = 256 << 20  # memory per worker under load
 _CONNECTION_BYTES = 384 << 10  # what a stalled encrypted upload over TLS holds
 _LEAST_CONNECTIONS = 64
@@ -26,10 +24,9 @@ class SharedState:
     """The state that all processes of a node inherit. The storage process is number 0, and gateways count from 1."""
 
     def __init__(self, workers: int) -> None:
-        """`workers` is the number of processes that serve clients."""
+        """`workers` is the most processes that the node may run: the storage process and its gateways."""
         self.workers = workers
-        self.gateways = _count_gateways(workers)
-        self.storage_serves = self.gateways < workers
+        self.gateways = workers - 1
         self.worker_bytes = memory_bytes() // workers
         self._default_buffer_mib = fit_buffers(self.worker_bytes)
         buffer_bytes = workers * (self._default_buffer_mib << 20)
@@ -42,14 +39,14 @@ class SharedState:
         # The one element is 0 until the admin listener is open, whose port may be any free one.
         self.admin_port = memoryview(mmap.mmap(-1, _PORT_BYTES)).cast("H")
         self.write_locks = ProcessLocks() if self.gateways else None
-        self.connections = ConnectionCounts(1 + self.gateways)
+        self.connections = ConnectionCounts(workers)
         self.address_rates = RateTable()
         self.key_rates = RateTable()
         self.bucket_rates = RateTable()
 
     def for_process(self, config: Config) -> Config:
         """Returns the settings of one process, which gets an equal share of the node's buffers."""
-        share_mib = config.buffer_mib // (1 + self.gateways)
+        share_mib = config.buffer_mib // self.workers
         return attrs.evolve(config, buffer_mib=share_mib or self._default_buffer_mib)
 
 
@@ -58,25 +55,21 @@ def choose_workers(config: Config) -> int:
 
     Raises ConfigError for a number that needs more memory than the node may use.
     """
-
-    def buffers_for(workers: int) -> int:
-        return (1 + _count_gateways(workers)) * MIN_BUFFERS_MIB
-
     memory = memory_bytes()
     workers = config.workers
     budget = config.buffer_mib
     if not workers:
         workers = fitting_workers(usable_cores(), memory)
-        while 0 < budget < buffers_for(workers):
+        while 0 < budget < workers * MIN_BUFFERS_MIB:
             workers -= 1
     elif workers > 1 and workers * _WORKER_BYTES > memory:
         raise ConfigError(
             f"node.workers: {workers} workers need {workers * _WORKER_BYTES >> 20} MiB of memory, and this node may "
             f"use {memory >> 20} MiB"
         )
-    elif 0 < budget < buffers_for(workers):
+    elif 0 < budget < workers * MIN_BUFFERS_MIB:
         raise ConfigError(
-            f"memory.buffer_mib: {workers} workers need at least {buffers_for(workers)} MiB, not {budget}"
+            f"memory.buffer_mib: {workers} workers need at least {workers * MIN_BUFFERS_MIB} MiB, not {budget}"
         )
     return workers
 
@@ -90,7 +83,3 @@ def fit_buffers(worker_bytes: int) -> int:
 def fit_connections(spare_bytes: int) -> int:
     """Returns the most client connections for the memory that the node itself and its buffers leave."""
     return max(_LEAST_CONNECTIONS, spare_bytes // _CONNECTION_BYTES)
-
-
-def _count_gateways(workers: int) -> int:
-    return workers - 1 if workers <= _FEW_WORKERS else workers

@@ -100,13 +100,9 @@ def usable_cores(root: Path = _ROOT) -> int:
 
 
 def fitting_workers(cores: int, memory: int) -> int:
-    """Returns the default number of workers. With three or more cores, one is left for the storage process.
-
-    `memory` is in bytes, and each worker needs _WORKER_BYTES of it.
-    """
-    by_cores = cores if cores <= 2 else cores - 1
+    """Returns the default number of workers. `memory` is in bytes, and each worker needs _WORKER_BYTES of it."""
     by_memory = memory // _WORKER_BYTES
-    return max(1, min(by_cores, by_memory, _MAX_DEFAULT_WORKERS))
+    return max(1, min(cores, by_memory, _MAX_DEFAULT_WORKERS))
 
 
 def _find_cgroups(root: Path, controller: str) -> Iterator[Path]:

@@ -63,7 +63,9 @@ class CoreSettings:
     registers: RegisterSettings | None = None
     objects: ObjectSettings | None = None
     access: LeaseSettings | None = None
-    is_restart: bool = True  # false if the drives are new
+    is_restart: bool = (
+        True  # false if the drives are new, or if a gateway replaces none that has died
+    )
     healing: HealingSettings = attrs.field(factory=HealingSettings)
     feed: FeedSettings | None = None
     peers: PeerSettings | None = None
@@ -142,6 +144,7 @@ class Coordinator(abc.ABC):
             on_newer=self.gossip.fetch_layout,
             on_rumors=self.gossip.receive,
             is_gateway=self._host is None,
+            is_restart=self._settings.is_restart,
             name_of=lambda node: name_of(self.layout, node),
             on_excluded=self.excluded.set,
             is_told=self._is_told,

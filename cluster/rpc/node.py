@@ -60,6 +60,7 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     epoch: Callable[[], int]
     start: int  # random per process start, 63 bits
     is_gateway: bool = False  # false in the node's storage process
+    is_restart: bool = True  # see CoreSettings
     on_newer: Callable[[NodeId], None] = lambda _: None  # a peer uses a newer layout
     on_rumors: Callable[[NodeId, Rumors], None] = lambda _node, _rumors: None
     on_excluded: Callable[[], None] = lambda: None  # a peer has refused this node with EXCLUDED
@@ -316,7 +317,7 @@ class RemoteNode:
     async def refresh_drives(self) -> None:
         """Refreshes the peer's drive states without waiting for the next ping. Errors leave them unchanged."""
         with suppress(*CALL_ERRORS), self.while_up():
-            reply = await self.ask(rpc.Ping(self.watermarks, self._me.is_gateway))
+            reply = await self.ask(self._make_ping())
             if isinstance(reply, rpc.Pong):
                 self._states = {DriveId(drive): state for drive, state in reply.states.items()}
 
@@ -412,6 +413,16 @@ class RemoteNode:
 
     # -- pings
 
+    def _make_ping(self) -> rpc.Ping:
+        """Returns the next ping.
+
+        If the first RPC of a process is a gateway's ping, the peer assumes that a gateway has died with its hints, and
+        compares all rows. One that starts because of load therefore pings as its storage process would, until it has
+        had an answer.
+        """
+        is_new_and_harmless = not self._me.is_restart and not self._pongs
+        return rpc.Ping(self.watermarks, self._me.is_gateway and not is_new_and_harmless)
+
     async def _ping(self, *, may_repeat: bool = True) -> None:
         """Pings the peer once, marks it as up or down, and records what its answer says about its drives and clock.
 
@@ -420,7 +431,7 @@ class RemoteNode:
         asked_at = trio.current_time()
         asked_ms = self._runtime.steady_ms()
         try:
-            pong = await self.ask(rpc.Ping(self.watermarks, self._me.is_gateway))
+            pong = await self.ask(self._make_ping())
             if not isinstance(pong, rpc.Pong):
                 raise WireError(f"{type(pong).__name__} is not a valid reply to a ping")
         except PeerDownError:

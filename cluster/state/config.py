@@ -103,7 +103,7 @@ class Config:
     workers: int = _setting(
         "node.workers",
         0,
-        "The number of processes that serve clients. 0 chooses it from the cores and the memory.",
+        "The most processes that serve clients. A quiet node uses one. 0 chooses it from the cores and the memory.",
         most=128,
     )
     transport: Literal["auto", "quic", "tcp"] = _setting(

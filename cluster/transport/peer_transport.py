@@ -108,6 +108,9 @@ class PeerTransport:
             is_gateway=bool(gateway),
         )
         self.gateways = self._acceptor.gateways
+        # A gateway that is no longer needed clears this, and so gives up its dedicated connections.
+        self.keeps_dedicated = True
+        self.on_dedicated_rpc: Callable[[DedicatedStream], None] = lambda _: None
         self._quic: list[QuicListener] = []
         self.address = ""  # the bound address; empty if the transport does not listen
         self._is_closed = self.is_cut_off = False
@@ -372,7 +375,9 @@ class PeerTransport:
         async def serve(handler: StreamHandler) -> None:
             try:
                 while await stream.wait_for_rpc():
-                    stream.begin()
+                    self.on_dedicated_rpc(stream)
+                    # The storage process gives up those that it has accepted before it had gateways.
+                    stream.begin(is_last=bool(self.gateways) or not self.keeps_dedicated)
                     await handler(peer, stream)
                     stream.close_now()
             finally:
@@ -387,6 +392,11 @@ class PeerTransport:
             finally:
                 del self._pool.accepted[stream]
                 stream.disconnect("the connection has ended")
+
+    @property
+    def serves_dedicated(self) -> bool:
+        """Whether this process has accepted a dedicated connection that is still open."""
+        return bool(self._pool.accepted)
 
     def list_shard_links(self) -> list[tuple[NodeId, int]]:
         """Returns the node and Hello.gateway of each process whose dedicated connections may stay open."""

@@ -6,7 +6,7 @@ bypass h11, because its writer costs more than the rest of a small GET. Each req
 
 import math
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, suppress
 
 import h11
 import msgspec
@@ -55,7 +55,7 @@ class Connection:
         emit: Callable[[object], None],
         resolve: Callable[[RequestHead], RequestHead],
         note_idle: Callable[..., None],
-        admit: Callable[[RequestHead], AbstractContextManager[object]] = nullcontext,
+        admit: "Callable[[Connection, RequestHead], AbstractContextManager[object]]",
     ) -> None:
         self._admit = admit  # surrounds each request, or refuses it with HeadError
         self._client = client
@@ -69,7 +69,9 @@ class Connection:
         self.scope = trio.CancelScope()
         self.requests = 0
         self.busy = False  # a request is being read or answered
-        self.closing = False  # the connection ends after the current request
+        self.closing = False  # the server stops, so the connection ends after the current request
+        # The next response tells the client to reconnect. Unlike closing an idle connection, that can fail no request.
+        self.is_leaving = False
         self.progress = client.progress
         self.since = trio.current_time()  # when the current phase began
         self.reading_head = False  # or waiting for the TLS handshake, which has the same time limit
@@ -80,8 +82,8 @@ class Connection:
         self._early_unsent = b""
         self._sent = 0  # bytes of the body of the current response
 
-    async def serve(self, max_requests: int) -> None:
-        """Answers up to `max_requests` requests, until the client disconnects or sends a malformed request.
+    async def serve(self) -> None:
+        """Answers requests until a response ends the connection, or the client disconnects or sends a malformed one.
 
         It raises only for a bug in the server.
         """
@@ -90,7 +92,7 @@ class Connection:
             self._tls = await self._client.handshake()
             self._begin_phase(busy=False, handling=False)
             try:
-                while not self.closing and self.requests < max_requests:
+                while not self.closing:
                     if not await self._serve_one():
                         break
             except HeadError as error:
@@ -108,7 +110,7 @@ class Connection:
         head = self._resolve(head)
         self._head = head
         self.is_download = False
-        with self._admit(head):
+        with self._admit(self, head):
             return await self._answer(head, parser)
 
     async def _answer(self, head: RequestHead, parser: h11.Connection) -> bool:
@@ -120,7 +122,7 @@ class Connection:
         self._begin_phase(busy=True, handling=True)
         response = await self._handler.handle(head, body)
         self._begin_phase(busy=True, handling=False)
-        must_close = response.close or self.closing
+        must_close = response.close or self.closing or self.is_leaving
         keep = not must_close and body.is_worth_reading and _keeps_alive(head)
         self.is_download = head.method == "GET" and response.status < 300
         early = self._early

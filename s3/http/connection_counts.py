@@ -60,9 +60,23 @@ class ConnectionCounts:
         self._own[_IS_ACCEPTING] = is_accepting
 
     @property
+    def is_accepting(self) -> bool:
+        """Whether this process accepts new connections."""
+        return bool(self._own[_IS_ACCEPTING])
+
+    @property
+    def own(self) -> int:
+        """The number of connections in this process."""
+        return self._own[_TOTAL]
+
+    @property
     def total(self) -> int:
         """The number of connections in all processes."""
         return sum(self._counts[_TOTAL::_STRIDE])
+
+    def count_busy(self) -> int:
+        """Returns the number of connections in all processes on which a request is in progress."""
+        return self.total - sum(self._counts[_IDLE::_STRIDE])
 
     def of_address(self, address: str) -> int:
         """Returns the number of connections from one address in all processes, or that of requests with one name."""
@@ -79,8 +93,19 @@ class ConnectionCounts:
     @property
     def is_above_average(self) -> bool:
         """Whether this process has more connections than the average of those that take new ones."""
+        totals = self._list_accepting_totals()
+        return self.own * len(totals) > sum(totals)
+
+    def count_surplus(self) -> int:
+        """Returns how many connections this process must give up to even out those that take new ones."""
+        totals = self._list_accepting_totals()
+        if not totals:
+            return 0
+        share = max(sum(totals) // len(totals), min(totals) + 1)
+        return max(0, self.own - share)
+
+    def _list_accepting_totals(self) -> list[int]:
         counts = zip(
             self._counts[_TOTAL::_STRIDE], self._counts[_IS_ACCEPTING::_STRIDE], strict=True
         )
-        totals = [total for total, is_accepting in counts if is_accepting]
-        return self._own[_TOTAL] * len(totals) > sum(totals)
+        return [total for total, is_accepting in counts if is_accepting]

@@ -2,6 +2,9 @@
 
 Each connection has a task of its own. One more task checks all of them for their time limits every second, and sends
 whitespace to the clients of long operations.
+
+Several processes may share a port, and their number changes with the load. A process that has too many connections
+answers requests with "Connection: close", so that those clients reconnect to another.
 """
 
 import socket
@@ -82,8 +85,19 @@ class HttpServer:
         emit: Callable[[object], None],
         certificate: Certificate | None = None,
         counts: ConnectionCounts | None = None,
+        on_request: Callable[[Connection], None] | None = None,
     ) -> None:
-        """With a `certificate` it serves HTTPS. `counts` is shared with the other processes that accept on the port."""
+        """Creates the server.
+
+        Args:
+            handler: Answers the requests.
+            settings: The limits.
+            emit: Receives the events.
+            certificate: Makes it serve HTTPS.
+            counts: Is shared with the other processes that accept on the port.
+            on_request: Is called with the connection on which a request begins.
+        """
+        self._on_request = on_request
         self._handler = handler
         self._emit = emit
         self._certificate = certificate
@@ -93,6 +107,9 @@ class HttpServer:
         self._counts.clear()  # the process that this one replaces may have counted until it was killed
         self._idle = IdleConnections(self._counts)
         self._accepting = trio.CancelScope()
+        self._takes_clients = True
+        self._paused = trio.lowlevel.ParkingLot()  # where the listeners wait while it takes none
+        self._surplus = 0  # connections that have yet to be told to reconnect
         self._refused = 0  # since the last sweep
         self._no_clients = trio.lowlevel.ParkingLot()  # where the sweep waits while idle
 
@@ -114,7 +131,7 @@ class HttpServer:
                             for listener in listeners:
                                 accept = partial(self._accept, listener, connections)
                                 accepting.start_soon(self._supervise, accept)
-                            self._counts.set_accepting(is_accepting=True)
+                            self._counts.set_accepting(is_accepting=self._takes_clients)
                             task_status.started()
                 finally:
                     self._counts.set_accepting(is_accepting=False)
@@ -128,6 +145,19 @@ class HttpServer:
     def configure(self, settings: ServerSettings) -> None:
         """Replaces the limits. Lowering a connection limit does not close existing connections."""
         self._settings = settings
+
+    def take_clients(self, *, is_wanted: bool) -> None:
+        """Resumes accepting connections, or leaves them to the other processes on the port.
+
+        In the second case, each existing connection ends after its next response, or when it has been idle too long.
+        """
+        if is_wanted == self._takes_clients or self._accepting.cancel_called:
+            return
+        self._takes_clients = is_wanted
+        self._counts.set_accepting(is_accepting=is_wanted)
+        self._paused.unpark_all()
+        for connection in self._connections:
+            connection.is_leaving = not is_wanted
 
     def stop(self) -> None:
         """Accepts no more connections, closes idle ones, and lets requests in flight finish."""
@@ -151,6 +181,9 @@ class HttpServer:
             while True:
                 await trio.lowlevel.wait_readable(waiting)
                 is_overdue = await self._yield_to_others()
+                if not self._takes_clients:
+                    await self._paused.park()
+                    continue
                 for _ in range(_ACCEPTED_AT_ONCE):
                     if self._counts.is_above_average and not is_overdue:
                         break
@@ -223,7 +256,9 @@ class HttpServer:
         """Reads the setting for each request, so that a reload also applies to open connections."""
         return self._settings.proxies.resolve(head)
 
-    def _admit_request(self, head: RequestHead) -> AbstractContextManager[None]:
+    def _admit_request(
+        self, connection: Connection, head: RequestHead
+    ) -> AbstractContextManager[None]:
         """Returns the context of a request. Raises HeadError if its client or its path has too many in progress.
 
         Unlike a connection, a request shows the client behind a proxy, and tells apart the presigned URLs that are used
@@ -231,6 +266,11 @@ class HttpServer:
         """
         settings = self._settings
         counts = self._counts
+        if self._on_request is not None:
+            self._on_request(connection)
+        if self._surplus or connection.requests >= settings.max_requests_per_connection:
+            connection.is_leaving = True
+            self._surplus = max(0, self._surplus - 1)
         limit = min(settings.max_connections, settings.max_connections_per_address)
         if counts.total <= _UNCOUNTED_SHARE * limit:
             return nullcontext()
@@ -248,8 +288,9 @@ class HttpServer:
         _ACCEPTED.add(count)
         OPEN_CONNECTIONS.add(count)
         try:
-            serve = partial(connection.serve, self._settings.max_requests_per_connection)
-            await run_isolated(serve, task=f"the connection of {remote}", emit=self._emit)
+            await run_isolated(
+                connection.serve, task=f"the connection of {remote}", emit=self._emit
+            )
         finally:
             OPEN_CONNECTIONS.add(-count)
             self._connections.discard(connection)
@@ -267,6 +308,7 @@ class HttpServer:
             await trio.sleep_until(due)
             settings = self._settings
             now = trio.current_time()
+            self._surplus = self._counts.count_surplus()
             if self._refused:
                 self._emit(ConnectionsRefused(self._refused, open=self._counts.total))
                 self._refused = 0

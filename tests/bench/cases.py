@@ -36,7 +36,7 @@ def small(bench):
         )  # fmt: skip
         heads = [node.request("HEAD", f"/bench/small-{n}") for n in range(1000)]
         bench.report(
-            "small.head", "HEAD 4 KiB hot, 16 clients", node.get_again(heads, 16, is_head=True),
+            "small.head", "HEAD 4 KiB hot, 16 clients", node.get_again(heads, 16),
             baseline="bare small",
         )  # fmt: skip
 

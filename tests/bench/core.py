@@ -5,6 +5,7 @@ import functools
 import hashlib
 import itertools
 import os
+import random
 import secrets
 import shutil
 import tempfile
@@ -126,27 +127,50 @@ class LoadedNode:
         self.measure([gets[c::clients] for c in range(clients)], seconds=ALL)
         return self.get_again(gets, clients)
 
+    def mix(self, prefix, count, size, clients):
+        """Measures 45 % GETs, 30 % HEADs, 15 % PUTs and 10 % DELETEs, as in warp's `mixed`."""
+        body = os.urandom(size)
+        digest = hashlib.sha256(body).hexdigest()
+        batches = []
+        for client in range(clients):
+            rng = random.Random(client)
+            methods = ["GET"] * 9 + ["HEAD"] * 6 + ["PUT"] * 3 + ["DELETE"] * 2
+            rng.shuffle(methods)
+            batch = []
+            for method in methods:
+                stored = f"/bench/{prefix}{rng.randrange(count)}"
+                own = f"/bench/{prefix}new-{client}-{rng.randrange(2)}"
+                if method == "PUT":
+                    batch.append(self.request(method, own, body=body, digest=digest))
+                else:
+                    batch.append(self.request(method, own if method == "DELETE" else stored))
+            batches.append(itertools.cycle(batch))
+        return self.measure(batches, seconds=4 * self.seconds)
+
     def get_again(self, requests, clients, **more):
         """Measures these requests, which the clients send repeatedly."""
         return self.measure([itertools.cycle(requests[c::clients]) for c in range(clients)], **more)
 
-    def measure(self, batches, *, seconds=None, is_head=False):
+    def list_processes(self):
+        """Returns the ids of the processes that the store has now. Gateways may start during a load."""
+        parents = [node.process.pid for node in (self.node, *self.peers)]
+        parents += [self.database_pid] if self.database_pid else []
+        return [pid for parent in parents for pid in family(parent)]
+
+    def measure(self, batches, *, seconds=None):
         """Measures a load in which each client sends one batch. Fails on any error response."""
 
         def total(figure):
-            return sum(figure(pid) for pid in pids)
+            return sum(map(figure, self.list_processes()))
 
         nodes = (self.node, *self.peers)
-        pids = [pid for node in nodes for pid in family(node.process.pid)]
-        pids += family(self.database_pid) if self.database_pid else []
-        for pid in pids:
+        for pid in self.list_processes():
             reset_peak_rss(pid)
         cpu, disk, own = total(cpu_seconds), disk_bytes(self.directory), total(process_bytes)
         result = run_load(
             [node.endpoint for node in nodes],
             batches,
             seconds=seconds or self.seconds,
-            is_head=is_head,
             processes=self.load_processes,
         )
         assert result.operations, "nothing was answered"
@@ -178,7 +202,9 @@ class Bench:
     )  # of all fresh nodes, so that one load can go to several
 
     @contextlib.contextmanager
-    def fresh_node(self, needed_bytes=0, *, tls=False, drives=DRIVES, url=None, **settings):
+    def fresh_node(
+        self, needed_bytes=0, *, tls=False, drives=DRIVES, url=None, stays_quiet=False, **settings
+    ):
         """Yields a node on new directories, which are removed afterwards.
 
         `needed_bytes` is the free space that the case needs, in bytes. `settings` are environment variables
@@ -193,6 +219,7 @@ class Bench:
             settings=_environment(directory, settings, tls=tls),
             source=self.source or HERE,
             wrapper=self.wrapper,
+            stays_quiet=stays_quiet,
         )
         try:
             for number in range(1, drives + 1):
@@ -208,17 +235,32 @@ class Bench:
             shutil.rmtree(directory)
 
     @contextlib.contextmanager
-    def fresh_cluster(self, needed_bytes=0, *, tls=False, workers=1, **settings):
-        """Yields three nodes that together have as many drives as one. See fresh_node."""
+    def fresh_cluster(
+        self,
+        needed_bytes=0,
+        *,
+        tls=False,
+        nodes=3,
+        drives=DRIVES,
+        workers=1,
+        stays_quiet=False,
+        **settings,
+    ):
+        """Yields nodes on three machines, which together have `drives` drives. See fresh_node."""
         directory = self.make_scratch(needed_bytes)
-        place = Place(
-            source=self.source or HERE,
-            wrapper=self.wrapper,
-            settings=_environment(directory, settings, tls=tls),
-        )
+        environment = _environment(directory, settings, tls=tls)
+
+        def place_of(number):
+            return Place(
+                source=self.source or HERE,
+                wrapper=self.wrapper,
+                settings=environment | {"STORECTL_NODE_MACHINE": f"machine{number % 3}"},
+                stays_quiet=stays_quiet,
+            )
+
         try:
             with running_cluster(
-                directory, drives=DRIVES // 3, workers=workers, place_of=lambda _: place
+                directory, nodes=nodes, drives=drives // nodes, workers=workers, place_of=place_of
             ) as cluster:
                 first, *peers = cluster.nodes
                 loaded = LoadedNode(first, directory, self.seconds, peers)

@@ -12,7 +12,7 @@ from tests.support.e2e.process_usage import cpu_seconds, family, peak_rss_mib, r
 
 
 def idle(bench):
-    """Measures nodes of six drives: a new one with one worker, the same after many writes, and one with two workers."""
+    """Measures nodes of six drives: a new one with one worker, the same after many writes, and a gateway."""
     with bench.fresh_node() as node:
         _measure_idle(bench, node, "idle.node", "CPU for each second")
         count = 1000 if bench.quick else 20_000
@@ -20,9 +20,7 @@ def idle(bench):
         time.sleep(2 * IDLE_POLL_SECONDS)  # until it has given memory back
         _measure_idle(bench, node, "idle.filled", f"the same after {count:,} PUTs")
     with bench.fresh_node(NODE_WORKERS=2) as node:
-        _measure_idle(
-            bench, node, "idle.gateway", "the same of the gateway of a node with two workers"
-        )
+        _measure_idle(bench, node, "idle.gateway", "the same of a gateway that has yet to end")
 
 
 def _measure_idle(bench, node, row, case):

@@ -17,7 +17,7 @@ from tests.bench.report import Row
 from tests.support.e2e.client import Client
 from tests.support.e2e.process_usage import cpu_seconds, main_thread_seconds, tcp_connections
 
-WORKERS = 3  # the fewest with which the storage process serves no client
+WORKERS = 4  # three gateways, so the storage process serves no client
 CLIENTS = 6  # for bodies
 
 
@@ -89,7 +89,7 @@ def _send_all(loaded, method, paths, body):
 def _replace_gateways(bench, node):
     """Kills the gateways in turn. One is back when its successor has answered a client."""
     found = []
-    for number in range(1, WORKERS + 1):
+    for number in range(1, WORKERS):
         name = f"{GATEWAY_NAME}{number}"
         former, killed = find_children(node.process.pid)[name], time.perf_counter()
         os.kill(former, signal.SIGKILL)

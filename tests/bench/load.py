@@ -67,17 +67,23 @@ def signed(endpoint, keys, method, path, body=b"", query="", headers=(), digest=
 class _Client:
     """One connection, one request at a time."""
 
-    def __init__(self, url, requests, is_head):
-        self.sock = socket.create_connection((url.hostname, url.port))
-        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.sock.setblocking(False)
-        self.requests, self.is_head = requests, is_head
+    def __init__(self, url, requests):
+        self.url = url
+        self.connect()
+        self.requests = requests
         self.buffer = bytearray()
         self.scratch = memoryview(bytearray(1 << 18))
         self.left = -1
 
+    def connect(self):
+        self.sock = socket.create_connection((self.url.hostname, self.url.port))
+        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.sock.setblocking(False)
+        self.must_reconnect = False
+
     def send(self):
         self.out = [memoryview(buffer) for buffer in next(self.requests) if buffer]
+        self.is_head = self.out[0][:5] == b"HEAD "
         self.began = time.perf_counter()
         self.left = -1
         self.buffer.clear()
@@ -108,6 +114,7 @@ class _Client:
             return 0
         head = bytes(self.buffer[:end]).lower()
         self.status = int(head[9:12])
+        self.must_reconnect = b"connection: close" in head
         at = head.find(b"content-length:")
         length = 0 if at < 0 or self.is_head else int(head[at + 15 :].split(b"\r\n")[0])
         self.left = length - (len(self.buffer) - end - 4)
@@ -117,8 +124,8 @@ class _Client:
 class _TlsClient(_Client):
     """A client of an https:// endpoint. Like most real clients, it makes a system call for each TLS record."""
 
-    def __init__(self, url, requests, is_head):
-        super().__init__(url, requests, is_head)
+    def connect(self):
+        super().connect()
         self.sock.settimeout(GRACE_SECONDS)
         self.sock = trusting_context().wrap_socket(self.sock)
         self.sock.setblocking(False)
@@ -139,10 +146,10 @@ class _TlsClient(_Client):
         return 0
 
 
-def _worker(batches, is_head, seconds, pipe):
+def _worker(batches, seconds, pipe):
     pipe.recv()
     kinds = {"http": _Client, "https": _TlsClient}
-    clients = [kinds[url.scheme](url, iter(batch), is_head) for url, batch in batches]
+    clients = [kinds[url.scheme](url, iter(batch)) for url, batch in batches]
     selector = selectors.DefaultSelector()
     latencies, errors = [], []
     deadline = time.perf_counter() + seconds
@@ -152,6 +159,10 @@ def _worker(batches, is_head, seconds, pipe):
             client.send()
         except StopIteration:
             return False
+        if client.must_reconnect:
+            selector.unregister(client.sock)
+            client.sock.close()
+            client.connect()
         done = client.flush()
         events = selectors.EVENT_READ if done else selectors.EVENT_READ | selectors.EVENT_WRITE
         try:
@@ -180,7 +191,7 @@ def _worker(batches, is_head, seconds, pipe):
     pipe.send((latencies, errors))
 
 
-def run_load(endpoints, batches, *, seconds, is_head=False, processes=1):
+def run_load(endpoints, batches, *, seconds, processes=1):
     """Runs one client for each batch, spread over the endpoints, for at most `seconds`.
 
     Raises EOFError if a worker died because the server disconnected or stopped responding.
@@ -192,7 +203,7 @@ def run_load(endpoints, batches, *, seconds, is_head=False, processes=1):
         ours, theirs = multiprocessing.Pipe()
         process = multiprocessing.Process(
             target=_worker,
-            args=(batches[number::processes], is_head, seconds, theirs),
+            args=(batches[number::processes], seconds, theirs),
             daemon=True,
         )  # fmt: skip
         process.start()

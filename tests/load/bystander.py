@@ -118,6 +118,7 @@ def _running_storectl(root: Path, switch: Switch, machines: int, source: Path | 
     node = switch.place(0, source).node(
         root / "node0", 1, _KEYS, free_port(), f"--workers={workers}"
     )
+    node.stays_quiet = True
     try:
         node.start()
         yield node

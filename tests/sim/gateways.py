@@ -18,7 +18,8 @@ GATEWAYS = 2  # of each node
 class GatewayIncarnation:
     """One gateway process, from its start to its crash, after which its tasks have no effect."""
 
-    def __init__(self, storage: Process) -> None:
+    def __init__(self, storage: Process, *, is_successor: bool) -> None:
+        self._settings = attrs.evolve(storage.world.settings, is_restart=is_successor)
         self.storage, self.world, self.node = storage, storage.world, storage.node
         self.died, self.is_serving, self.scope = trio.Event(), trio.Event(), trio.CancelScope()
         self.is_hung = False  # whether it ignores control messages
@@ -43,7 +44,7 @@ class GatewayIncarnation:
             self.core = GatewayCore(
                 state, transport=GatewayNetwork(self), nursery=world._nursery,
                 runtime=SharedClocks(self.storage.runtime, Random(world.rng.getrandbits(64))),
-                settings=world.settings,
+                settings=self._settings,
             )  # fmt: skip
             world._nursery.start_soon(self._serve)
         return await self.core.apply(state)
@@ -101,7 +102,9 @@ class GatewayWorld(ClusterWorld):
             self.start_gateway(node, number)
 
     def start_gateway(self, node, number) -> GatewayIncarnation:
-        process = self.gateways[node, number] = GatewayIncarnation(self.processes[node])
+        is_successor = (node, number) in self.gateways
+        process = GatewayIncarnation(self.processes[node], is_successor=is_successor)
+        self.gateways[node, number] = process
         self._nursery.start_soon(process.run)
         return process
 

@@ -7,13 +7,19 @@ import pytest
 import trio
 
 from cluster.base.clock import MAX_SKEW_MS, Ballot
+from cluster.node.queries import ProcessQuery
 from cluster.rpc.messages import Ping, Pong
 from cluster.rpc.replay import WINDOW
 from cluster.transport.base import Traffic
+from tests.sim.gateways import GATEWAYS
 from tests.sim.quiet_gateways import FIRST, SECOND, THIRD, in_quiet_world
 from tests.support.sim.content import put_request
 
 pytestmark = pytest.mark.sim
+
+
+class _Watch(ProcessQuery[None], frozen=True):
+    name: str
 
 
 def test_maintenance_waits_for_an_upload_in_a_gateway_of_another_node():
@@ -105,6 +111,38 @@ def test_the_replacement_of_a_gateway_speeds_up_anti_entropy_on_all_nodes():
         world.start_gateway(FIRST, 0)
         await trio.sleep(3)
         assert [count() - 1 for count in counters] == before
+
+    in_quiet_world(work)
+
+
+def test_a_gateway_that_starts_for_a_load_does_not_speed_up_anti_entropy():
+    async def work(world, _):
+        counters = [process.core.healing._count_outages for process in world.processes.values()]
+        await trio.sleep(1)
+        before = [count() for count in counters]
+        await world.start_gateway(FIRST, GATEWAYS).is_serving.wait()
+        await trio.sleep(3)
+        assert [count() for count in counters] == before
+
+    in_quiet_world(work)
+
+
+def test_a_new_gateway_is_asked_the_recent_queries_only():
+    """A process records for a watch only while it is asked, so it would miss the requests before the next query."""
+
+    async def work(world, _):
+        group = world.processes[FIRST].core.gateways
+        await group.ask(_Watch("ended"))
+        await trio.sleep(60)
+        await group.ask(_Watch("running"))
+        received = []
+
+        async def send(query):
+            received.append(query)
+            return b""
+
+        await group.introduce(GATEWAYS, send)
+        assert received == [_Watch("running").encode()]
 
     in_quiet_world(work)
 

@@ -88,10 +88,17 @@ class GatewayCore(Coordinator):
 
     async def wait_for_peers(self, seconds: float) -> None:
         """Waits at most `seconds` until the storage process and the other nodes that are up have answered a ping."""
-        up = [node for node, view in self._state.peers.items() if not view.reason]
         async with move_on_after_waiting(seconds):
-            for node in (self.me, *up):
-                await self.peers.node(node).wait_up()
+            for peer in self._list_needed_peers():
+                await peer.wait_up()
+
+    def reaches_peers(self) -> bool:
+        """Returns whether this process can use all the nodes that its storage process can."""
+        return all(peer.is_up for peer in self._list_needed_peers())
+
+    def _list_needed_peers(self) -> list[RemoteNode]:
+        up = [node for node, view in self._state.peers.items() if not view.reason]
+        return [self.peers.node(node) for node in (self.me, *up)]
 
     async def apply(self, state: NodeState) -> GatewayReport:
         """Applies a state from the storage process, and returns the reply. No later request uses an earlier state."""

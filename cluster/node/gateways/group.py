@@ -5,9 +5,10 @@ storage process forwards the notification to every gateway before it replies.
 """
 
 import math
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import attrs
 import trio
@@ -27,6 +28,9 @@ _SYNC_SECONDS = 2.0
 # The shortest silence after which a gateway counts as hung. It is long, because killing a gateway fails its requests.
 _HUNG_SECONDS = 12.0
 _POLLS = 6  # they are counted, so that a pause of the whole machine costs only one
+# A watcher repeats its query within this time, and a process records for it only once it has been asked.
+_RECENT_SECONDS = 5.0
+_RECENT_QUERIES = 1024
 
 _R = TypeVar("_R")
 
@@ -51,7 +55,8 @@ class GatewayGroup:
         self._on_heard = on_heard
         self._gateways: list[_Gateway] = []
         self._woken = trio.Event()
-        self.serving: dict[int, SendQuery] = {}  # the gateways that accept clients, by number
+        self.serving: dict[int, SendQuery] = {}  # the gateways that answer queries, by number
+        self._recent: deque[tuple[float, ProcessQuery[Any]]] = deque(maxlen=_RECENT_QUERIES)
 
     async def follow(
         self, send: SendState, heard_at: Callable[[], float] = lambda: -math.inf
@@ -124,9 +129,25 @@ class GatewayGroup:
                         nursery.start_soon(update, index)
         return reports
 
+    async def introduce(self, number: int, send: SendQuery) -> None:
+        """Includes a new gateway in `ask`, and repeats the recent queries to it. Raises TransportError.
+
+        A gateway takes clients only afterwards, so that a running watch or trace misses none of their requests.
+        """
+        self.serving[number] = send
+        self._forget_old_queries()
+        for _, query in list(self._recent):
+            await send(query.encode())
+
+    def _forget_old_queries(self) -> None:
+        while self._recent and self._recent[0][0] < trio.current_time() - _RECENT_SECONDS:
+            self._recent.popleft()
+
     async def ask(self, query: ProcessQuery[_R]) -> dict[int, _R]:
         """Returns the answers of the gateways by their numbers. Those that take more than 2 s are left out."""
         answers: dict[int, _R] = {}
+        self._forget_old_queries()
+        self._recent.append((trio.current_time(), query))
 
         async def ask_one(number: int, send: SendQuery) -> None:
             with suppress(TransportError):

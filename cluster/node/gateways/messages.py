@@ -47,8 +47,10 @@ class ProcessState:
     config: bytes  # the current settings, as MessagePack
     reloads: int  # how often SIGHUP has reloaded them
     refusal: str  # why all requests get 503; empty if they are served
-    is_stopping: bool
-    is_drained: bool  # the node no longer waits for the uploads of other nodes
+    takes_clients: bool  # the node's load needs this gateway
+    is_successor: bool  # it replaces a gateway that has died
+    is_stopping: bool  # it is to exit
+    is_drained: bool  # the uploads of other nodes no longer need it
     # The node's certificate, key and CAs, as PEM, or None if it has no peer port.
     credentials: tuple[bytes, bytes, tuple[bytes, ...]] | None = attrs.field(repr=False)
     # The S3 port's certificate and key, as PEM, for a gateway that starts while their files are unusable.
@@ -60,7 +62,7 @@ class ProcessState:
 
 
 class GatewayUpdate(msgspec.Struct, frozen=True, tag=True):
-    """The storage process's state, which doubles as its heartbeat. The reply is a GatewayReport."""
+    """The storage process's state, which doubles as its heartbeat. The reply is a ProcessReport."""
 
     node: NodeState
     process: ProcessState
@@ -80,6 +82,14 @@ class GatewayReport(msgspec.Struct, frozen=True, kw_only=True):
     slow: tuple[DriveId, ...]  # this and the next two are as in StopOutlook
     left_out: Mapping[DriveId, int]
     queued: int
+
+
+class ProcessReport(msgspec.Struct, frozen=True, kw_only=True):
+    """What a real gateway process reports. The simulator uses only the view."""
+
+    view: GatewayReport
+    cpu_seconds: float  # since its start
+    has_connections: bool  # of clients, or dedicated ones that it has accepted
 
 
 HealthCheckName: TypeAlias = Literal["ready", "can_write", "can_read", "can_stop", "is_declared"]

@@ -38,6 +38,7 @@ class DedicatedStream(CallStream):
         self._outgoing = tls.outgoing
         self._has_input = tls.has_input
         self._is_kept = False  # the connection stays open when the current RPC ends
+        self._is_last = False  # the accepting side ends the connection with the current RPC
         self._is_receiving = False  # a task waits for the socket
         self._progress = Progress()
         self.is_in_use = False
@@ -46,9 +47,14 @@ class DedicatedStream(CallStream):
 
     # -- for the pool
 
-    def begin(self) -> None:
-        """Starts the stream of the next RPC."""
+    def begin(self, *, is_last: bool = False) -> None:
+        """Starts the stream of the next RPC.
+
+        With `is_last`, the accepting side makes the peer dial again afterwards. TLS's close_notify (RFC 8446, 6.1) then
+        leaves in one write with the last message, so the peer starts no further RPC on this connection.
+        """
         self.is_in_use = True
+        self._is_last = is_last
         self._is_kept = False
 
     def poll_progress(self, now: float) -> float:
@@ -83,11 +89,15 @@ class DedicatedStream(CallStream):
     async def send_pieces(self, pieces: Sequence[Blob], *, close: bool = False) -> None:
         """See CallStream. After an error, what the peer has sent can still be received."""
         self._check_open()
-        is_kept = self._is_kept
+        ends_connection = close and self._is_last
+        is_kept = self._is_kept and not ends_connection
         self._is_kept = False  # an interrupted message ends the connection
         try:
             for number, piece in enumerate(pieces, 1):
                 self._tls.write(piece)
+                if ends_connection and number == len(pieces):
+                    with suppress(ssl.SSLError):  # it would wait for the peer's close_notify
+                        self._tls.unwrap()
                 if self._outgoing.pending >= _PIECE_BYTES or number == len(pieces):
                     unsent = memoryview(self._outgoing.read())
                     while True:

@@ -12,7 +12,7 @@ OLD = "5:memory:/docker/abc\n4:cpu,cpuacct:/docker/abc\n1:name=systemd:/\n"
 
 @pytest.mark.parametrize(
     ("cores", "gib", "workers"),
-    [(1, 64, 1), (2, 24, 2), (4, 8, 3), (64, 512, 16), (16, 8, 4), (8, 1, 1)],
+    [(1, 64, 1), (2, 24, 2), (4, 8, 4), (64, 512, 16), (16, 8, 4), (8, 1, 1)],
 )
 def test_each_worker_needs_one_core_and_two_gib(cores, gib, workers):
     assert fitting_workers(cores, gib << 30) == workers

@@ -1,5 +1,7 @@
 """A task that waits for work misses no wake-up, and is not woken without one."""
 
+from functools import partial
+
 import trio
 
 from cluster.base.wakeups import Wakeup, seconds_to_beat, wait_for_any
@@ -25,7 +27,7 @@ async def test_a_cancelled_wait_leaves_the_flag_set(autojump_clock):
 
 
 async def test_the_first_of_several_waits_or_the_timeout_ends_them_all(autojump_clock):
-    await wait_for_any(Wakeup().wait, lambda: trio.sleep(3), seconds=10)
+    await wait_for_any(Wakeup().wait, partial(trio.sleep, 3), seconds=10)
     assert trio.current_time() == 3
     await wait_for_any(Wakeup().wait, seconds=10)
     assert trio.current_time() == 13

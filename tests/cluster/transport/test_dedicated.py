@@ -18,6 +18,7 @@ from cluster.transport import acceptor, dialling
 from cluster.transport.base import Traffic
 from cluster.transport.dedicated import pool
 from cluster.transport.dedicated.stream import DedicatedStream
+from cluster.transport.peer_transport import PeerTransport
 from tests.cluster.transport.relayed_nodes import over_relay
 from tests.support.drives.benches import header
 from tests.support.drives.memory.drive import MemoryDrive
@@ -45,6 +46,7 @@ class Served:
     bare: MemoryDrive
     server: DriveServer
     accepted: dict
+    transport: PeerTransport
 
     async def write(self, number):
         stage = self.drive.open_stage(header(number), 5 << 20)
@@ -77,7 +79,8 @@ async def open_served():
         nodes.nursery.start_soon(nodes.two.serve, server.handle)
         nodes.nursery.start_soon(node.run)
         await node.wait_up()
-        yield Served(RemoteDrive(node, bare.drive_id), bare, server, nodes.two._pool.accepted)
+        drive = RemoteDrive(node, bare.drive_id)
+        yield Served(drive, bare, server, nodes.two._pool.accepted, nodes.two)
 
 
 @in_time
@@ -93,6 +96,20 @@ async def test_one_connection_carries_one_rpc_after_another():
                 await served.drive.read_blocks(header(9), 0, LENGTHS)
         await served.write(5)
         assert list(served.accepted) == [first]
+
+
+@in_time
+async def test_a_process_gives_up_its_connections_without_failing_an_rpc():
+    async with open_served() as served:
+        await served.write(1)
+        streams = []
+        served.transport.on_dedicated_rpc = streams.append
+        served.transport.keeps_dedicated = False
+        for number in range(2, 6):
+            await served.write(number)
+            assert await served.drive.read_blocks(header(number), 0, LENGTHS) == BLOCKS
+        assert len(set(streams)) == len(streams) >= 4
+        await until(lambda: not served.transport.serves_dedicated)
 
 
 @in_time

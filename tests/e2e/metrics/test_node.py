@@ -53,7 +53,7 @@ VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConf
 SETTINGS = {
     "STORECTL_ADMIN_METRICS_PUBLIC": "true",
     "STORECTL_DRIVE_READ_GRACE_SECONDS": "1",
-    "STORECTL_NODE_WORKERS": "3",  # so that only gateways serve clients
+    "STORECTL_NODE_WORKERS": "4",  # three gateways, which serve all clients
     "STORECTL_S3_IDLE_SECONDS": "10",  # the node keeps connections to itself, whose end one step waits for
     "STORECTL_S3_LIFECYCLE_DAY_SECONDS": "1",
     "STORECTL_S3_MAX_CONNECTIONS_PER_ADDRESS": "10",

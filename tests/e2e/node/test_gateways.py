@@ -20,7 +20,7 @@ from tests.support.certificates import make_files
 from tests.support.e2e.client import Client, client_of
 from tests.support.e2e.cluster import running_cluster
 from tests.support.e2e.commands import text_output
-from tests.support.e2e.gateways import PATIENCE, gateways_of
+from tests.support.e2e.gateways import PATIENCE, gateways_of, start_gateways
 from tests.support.e2e.node import NO_RESERVE, NodeProcess, running_node
 from tests.support.e2e.process_usage import tcp_connections
 from tests.support.waiting import block_until
@@ -41,7 +41,7 @@ def has_ended(pid: int) -> bool:
 @contextlib.contextmanager
 def clients_of_all(node: NodeProcess, keys=None):
     """Connects enough clients for each gateway to have one."""
-    gateways = gateways_of(node)
+    gateways = start_gateways(node)
     before, clients = list(map(tcp_connections, gateways)), []
     with contextlib.ExitStack() as stack:
         while any(
@@ -77,14 +77,20 @@ def check(node: NodeProcess, bucket: str) -> None:
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory):
-    """A node of three gateways, whose storage process serves no client."""
+def shared_node(tmp_path_factory):
     with running_node(
-        tmp_path_factory.mktemp("node"), drives=3, arguments=("--workers=3",)
+        tmp_path_factory.mktemp("node"), drives=3, arguments=("--workers=4",)
     ) as node:
         fill(node, "some")
         yield node
         assert " bug " not in node.log.read_text()
+
+
+@pytest.fixture
+def node(shared_node):
+    """A node of three gateways, whose storage process serves no client."""
+    start_gateways(shared_node)
+    return shared_node
 
 
 def test_no_process_maps_a_file_of_a_drive_or_of_the_state_directory(node):
@@ -106,7 +112,7 @@ def test_one_store_starts_with_one_eight_and_two_workers(tmp_path):
         assert not find_children(node.process.pid)
         fill(node, "some")
         files = sorted(tmp_path.glob("drive*/**/meta.db"))
-        for workers, gateways in ((8, 8), (2, 1)):
+        for workers, gateways in ((8, 7), (2, 1)):
             assert node.stop() == 0
             node.arguments = (f"--workers={workers}",)
             node.start()
@@ -199,7 +205,8 @@ def test_a_new_gateway_serves_the_certificate_in_force_if_the_files_are_unusable
         (tmp_path / "key.pem").write_text("junk")
         for pid in gateways_of(node):
             os.kill(pid, signal.SIGKILL)
-        block_until(lambda: node.log.read_text().count("signal 9") == 3)
+        block_until(lambda: node.log.read_text().count("signal 9") == 2)
+        start_gateways(node)
         served = ssl.get_server_certificate((node.host, urlsplit(node.endpoint).port), timeout=20)
         assert served == (tmp_path / "cert.pem").read_text()
 
@@ -236,11 +243,21 @@ def test_a_gateway_that_hangs_is_replaced(node):
     block_until(lambda: has_ended(hung) and len(gateways_of(node)) == 3)
 
 
-@pytest.mark.parametrize("setting", ["MAX_CONNECTIONS", "MAX_CONNECTIONS_PER_ADDRESS"])
-def test_the_limits_of_connections_hold_for_the_node(tmp_path, setting):
-    node = NodeProcess(tmp_path, 1, "AKSOME", "some-secret-key", ("--workers=3",))
-    node.settings = NO_RESERVE | {f"STORECTL_S3_{setting}": "4", "STORECTL_S3_HEAD_SECONDS": "120"}
+def start_with_limit(root: Path, setting: str) -> NodeProcess:
+    """Starts a node with three gateways, and then reloads a setting of [s3] that would not have admitted its load."""
+    config = root / "config.toml"
+    config.write_text("[s3]\nhead_seconds = 120\n")
+    node = NodeProcess(root, 1, "AKSOME", "some-secret-key", ("--workers=4", f"--config={config}"))
     node.start()
+    config.write_text(f"{config.read_text()}{setting}\n")
+    node.process.send_signal(signal.SIGHUP)
+    node.wait_logged("SettingsReloaded")
+    return node
+
+
+@pytest.mark.parametrize("setting", ["max_connections", "max_connections_per_address"])
+def test_the_limits_of_connections_hold_for_the_node(tmp_path, setting):
+    node = start_with_limit(tmp_path, f"{setting} = 4")
     deadline = time.monotonic() + PATIENCE
 
     def connect():
@@ -260,9 +277,7 @@ def test_the_limits_of_connections_hold_for_the_node(tmp_path, setting):
 
 
 def test_at_the_limit_a_new_connection_replaces_an_idle_one_of_any_gateway(tmp_path):
-    node = NodeProcess(tmp_path, 1, "AKSOME", "some-secret-key", ("--workers=3",))
-    node.settings = NO_RESERVE | {"STORECTL_S3_MAX_CONNECTIONS": "2"}
-    node.start()
+    node = start_with_limit(tmp_path, "max_connections = 2")
     with contextlib.ExitStack() as stack:
         stack.callback(node.kill)
         for _ in range(15):
@@ -347,7 +362,7 @@ def test_gateways_serve_a_cluster_through_the_loss_and_the_return_of_a_node(tmp_
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ({"STORECTL_MEMORY_BUFFER_MIB": "48"}, "at least 64 MiB"),
+        ({"STORECTL_MEMORY_BUFFER_MIB": "32"}, "at least 48 MiB"),
         ({"STORECTL_NODE_ERASURE": "5+2"}, "7"),
     ],
 )

@@ -735,6 +735,41 @@ def test_a_server_does_not_inherit_the_counts_of_the_process_that_it_replaces():
     assert (counts.total, counts.of_address("192.0.2.1")) == (1, 1)
 
 
+async def test_a_server_that_takes_no_clients_answers_once_more_and_leaves_new_ones_waiting(
+    serving,
+):
+    request = b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n"
+    async with serving() as (connect, server, _), trio.open_nursery() as nursery:
+        stream = await connect()
+        await ask(stream, request)
+        server.take_clients(is_wanted=False)
+        response, _ = await ask(stream, request)
+        assert (response.status_code, dict(response.headers)[b"connection"]) == (200, b"close")
+        answered = trio.Event()
+
+        async def ask_on_new_connection():
+            response, _ = await ask(await connect(), request)
+            assert b"connection" not in dict(response.headers)
+            answered.set()
+
+        nursery.start_soon(ask_on_new_connection)
+        await trio.testing.wait_all_tasks_blocked(0.05)
+        assert not answered.is_set()
+        server.take_clients(is_wanted=True)
+
+
+@pytest.mark.parametrize(
+    ("totals", "surplus"),
+    [([18, 0], 9), ([1, 0], 0), ([2, 0], 1), ([5, 4], 0), ([5, 4, 4, 4], 0), ([0, 18], 0)],
+)
+def test_a_process_gives_up_connections_only_if_that_evens_them_out(totals, surplus):
+    counts = ConnectionCounts(len(totals))
+    for number, total in enumerate(totals):
+        counts.for_process(number).set_accepting(is_accepting=True)
+        counts.for_process(number).add("192.0.2.1", total)
+    assert counts.count_surplus() == surplus
+
+
 async def test_a_slow_read_is_cancelled_when_its_client_has_gone_and_a_write_is_not(serving):
     async with serving(abandoned_seconds=0, sweep_seconds=0.01) as (connect, _, handler):
         handler.gate = trio.Event()

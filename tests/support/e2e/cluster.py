@@ -88,6 +88,7 @@ class Place:
     wrapper: tuple[str, ...] = ()
     source: Path | None = None
     settings: Mapping[str, str] = NO_RESERVE
+    stays_quiet: bool = False  # see NodeProcess
 
     def node(
         self, root: Path, drives: int, keys: tuple[str, str], port: int, *arguments: str
@@ -96,6 +97,7 @@ class Place:
         node = NodeProcess(
             root, drives, *keys, (f"--peer-listen={self.host}:{port}", *arguments),
             host=self.host, wrapper=self.wrapper, source=self.source, settings=self.settings,
+            stays_quiet=self.stays_quiet,
         )  # fmt: skip
         for number in range(1, drives + 1):
             node.drive(number).mkdir(parents=True, exist_ok=True)
@@ -121,6 +123,7 @@ class ClusterOfProcesses:
                 if node.process.poll() is not None or time.monotonic() > deadline:
                     raise AssertionError(f"node {number} is not ready:\n{node.log.read_text()}")
                 time.sleep(0.05)
+            node.wait_ready()
 
     def wait_connected(self) -> None:
         """Waits until all nodes are ready and fully connected. Readiness needs only a quorum."""

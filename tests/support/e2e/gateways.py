@@ -1,11 +1,46 @@
-"""Finds the gateway processes of a node."""
+"""Finds the gateway processes of a node, and makes it start them."""
 
-from cli.serve.supervisor import GATEWAY_NAME, find_children
-from tests.support.e2e.node import NodeProcess
+import contextlib
+import json
+import time
+from functools import partial
+
+from cli.chaos.faults import demand_gateways
+from cli.serve.supervisor import GATEWAY_NAME, STORAGE_NAME, find_children
+from tests.support.e2e.client import connect_to
+from tests.support.e2e.process_usage import tcp_connections
 
 PATIENCE = 120.0  # seconds, on a busy machine
 
 
-def gateways_of(node: NodeProcess) -> list[int]:
-    children = find_children(node.process.pid)
-    return [pid for name, pid in children.items() if name.startswith(GATEWAY_NAME)]
+def gateways_of(node) -> list[int]:
+    return [pid for name, pid in _children_of(node).items() if name.startswith(GATEWAY_NAME)]
+
+
+def start_gateways(node) -> list[int]:
+    """Puts a node under load until each of its gateways takes clients, and returns them. One worker has none."""
+    if STORAGE_NAME not in _children_of(node):
+        return []
+    port = int(node.endpoint.rpartition(":")[2])
+    deadline = time.monotonic() + PATIENCE
+    while not gateways_of(node):
+        assert time.monotonic() < deadline, f"no gateway has started:\n{node.log.read_text()}"
+        demand_gateways(partial(_connect, node))
+    with contextlib.ExitStack() as stack:
+        while not all(tcp_connections(pid, port) for pid in gateways_of(node)):
+            assert time.monotonic() < deadline, (
+                f"a gateway takes no client:\n{node.log.read_text()}"
+            )
+            stack.enter_context(_connect(node))
+            time.sleep(0.1)
+    return gateways_of(node)
+
+
+def _connect(node):
+    connection = connect_to(node.endpoint, timeout=PATIENCE)
+    connection.connect()
+    return connection.sock
+
+
+def _children_of(node):
+    return find_children(json.loads((node.state / "endpoint.json").read_text())["pid"])

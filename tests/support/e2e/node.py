@@ -20,6 +20,7 @@ from cli.client import send_request
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.status import GetClusterStatus, InspectObject
 from tests.support.e2e.forking import ForkedProcess, run_forked
+from tests.support.e2e.gateways import start_gateways
 from tests.support.waiting import block_until
 
 Running: TypeAlias = subprocess.Popen | ForkedProcess
@@ -59,6 +60,8 @@ class NodeProcess:
     )
     wrapper: tuple[str, ...] = ()  # a command that runs the rest of its line
     host: str = "127.0.0.1"
+    # A node with several workers is put under load when it is ready, so that a test meets its gateways.
+    stays_quiet: bool = False
     # The values of --drives. Without any, the drives are directories below `root`.
     locations: tuple[str, ...] = attrs.Factory(lambda self: usual_locations(self), takes_self=True)  # noqa: PLW0108
 
@@ -105,13 +108,15 @@ class NodeProcess:
             self.wait_ready()
 
     def wait_ready(self) -> None:
-        """Waits for endpoint.json, which the node writes once it accepts requests."""
+        """Waits for endpoint.json, which the node writes once it accepts requests, and then for its gateways."""
         deadline = time.monotonic() + READY_SECONDS
         while not (self.state / "endpoint.json").exists():
             assert self.process is not None
             if self.process.poll() is not None or time.monotonic() > deadline:
                 raise AssertionError(f"the node did not start:\n{self.log.read_text()}")
             time.sleep(0.02)
+        if not self.stays_quiet:
+            start_gateways(self)
 
     def wait_logged(self, text: str) -> None:
         """Waits until the log contains `text`. The node writes its log asynchronously."""
@@ -219,6 +224,7 @@ def running_node(
     wrapper: tuple[str, ...] = (),
     extensions: str = "",
     settings: Mapping[str, str] = {},
+    stays_quiet: bool = False,
 ) -> Iterator[NodeProcess]:
     """Yields a running node on new directories below `root`, and kills it afterwards."""
     node = NodeProcess(
@@ -230,6 +236,7 @@ def running_node(
         settings={**NO_RESERVE, **settings}
         | ({"STORECTL_NODE_EXTENSIONS": extensions} if extensions else {}),
         wrapper=wrapper,
+        stays_quiet=stays_quiet,
     )
     for number in range(1, drives + 1):
         node.drive(number).mkdir(parents=True, exist_ok=True)

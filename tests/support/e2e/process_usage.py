@@ -51,9 +51,11 @@ def main_thread_seconds(pid):
     return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9
 
 
-def tcp_connections(pid):
-    """Counts the TCP connections that a process has."""
-    table = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+def tcp_connections(pid, local_port=None):
+    """Counts the TCP connections over IPv4 that a process has, or those that it has accepted on one port."""
+    table = [line.split() for line in Path(f"/proc/{pid}/net/tcp").read_text().splitlines()[1:]]
+    if local_port is not None:
+        table = [fields for fields in table if fields[1].endswith(f":{local_port:04X}")]
     connected, count = {f"socket:[{fields[9]}]" for fields in table if fields[3] == "01"}, 0
     for fd in Path(f"/proc/{pid}/fd").iterdir():
         with contextlib.suppress(FileNotFoundError):  # it was closed meanwhile
@@ -82,6 +84,21 @@ def peak_rss_mib(pid):
     """The peak of resident memory since the start, or since reset_peak_rss; rounded up."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return math.ceil(int(next(x for x in lines if x.startswith("VmHWM")).split()[1]) / 1024)
+
+
+def occupied_mib(pids):
+    """Returns the memory of these processes, in which a page that they share counts once.
+
+    It is their PSS, except that the pages of files count in full even if other programs use them, too.
+    """
+
+    def read_kib(pid, file, *names):
+        rows = (line.split() for line in Path(f"/proc/{pid}/{file}").read_text().splitlines())
+        return sum(int(row[1]) for row in rows if row and row[0].rstrip(":") in names)
+
+    anonymous = sum(read_kib(pid, "smaps_rollup", "Pss_Anon", "Pss_Shmem") for pid in pids)
+    of_files = max(read_kib(pid, "status", "RssFile") for pid in pids)
+    return (anonymous + of_files) / 1024
 
 
 def reset_peak_rss(pid):

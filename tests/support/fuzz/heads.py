@@ -2,6 +2,7 @@
 
 import functools
 import socket
+from contextlib import nullcontext
 from datetime import UTC, datetime
 from urllib.parse import urlsplit
 
@@ -63,11 +64,17 @@ def serve_connection(data):
                 store.events.append,
                 PROXIES.resolve,
                 lambda *_, **__: None,
+                _admit,
             )
-            await connection.serve(REQUESTS_PER_CONNECTION)
+            await connection.serve()
         return all(event.method != "-" for event in store.events if isinstance(event, Answered))
 
     return FuzzedStore.run(scenario)
+
+
+def _admit(connection, _head):
+    connection.is_leaving = connection.requests >= REQUESTS_PER_CONNECTION
+    return nullcontext()
 
 
 class _HeaderV2(botocore.auth.HmacV1Auth):

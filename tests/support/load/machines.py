@@ -6,6 +6,8 @@ import signal
 from collections.abc import Iterator
 from pathlib import Path
 
+import attrs
+
 from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores
 from tests.support.disks.namespace import enter_mount_namespace
 from tests.support.e2e.cluster import running_cluster
@@ -27,7 +29,7 @@ def running_machines(
         nodes=count,
         drives=DRIVES,
         workers=workers,
-        place_of=lambda n: switch.place(n, source),
+        place_of=lambda n: attrs.evolve(switch.place(n, source), stays_quiet=True),
     ) as cluster:
         try:
             yield cluster.nodes
