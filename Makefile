@@ -221,6 +221,7 @@ load: $(STAMP) disk-packages .cache/minio/bin/minio
 
 # BASE=COMMIT compares with another commit, and PEER=minio with MinIO. BENCH= takes options and the names of cases.
 # PEER=minio BENCH=--disks=xfs compares on models of hard disks, and needs root.
+# PEER=minio BENCH=--sizes measures a store at rest, and the ceiling of large machines.
 # BENCH=--overload measures three nodes with full links, and without spare CPU.
 bench: $(STAMP) $(if $(filter minio,$(PEER)),.cache/minio/bin/minio)
 	@$(BIN)/python -m tests.bench $(BASE:%=--base=%) $(PEER:%=--peer=%) $(BENCH)

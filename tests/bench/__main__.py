@@ -28,6 +28,7 @@ from tests.bench import (
     gateways,
     hard_disks,
     heavy,
+    machine_sizes,
     overload,
     overview,
     paired,
@@ -110,10 +111,14 @@ def _make_parser():
         "--ssds", type=int, choices=[0, 3, 6], default=0, help="for --disks: they hold our indexes"
     )
     parser.add_argument("--overload", action="store_true", help="with full links or no spare CPU")
+    parser.add_argument(
+        "--sizes", action="store_true", help="for --peer=minio: at rest, and on large machines"
+    )
     names = f"{' '.join(CASES)}; with --peer: {' '.join(versus.SETUPS)}"
     names += f", or single cells as SETUP:REQUEST,REQUEST of {' '.join(versus.REQUESTS)}"
     names += f"; with --disks: {' '.join(hard_disks.CASES)}"
     names += f"; with --overload: {' '.join(overload.CASES)}"
+    names += f"; with --sizes: {' '.join(machine_sizes.CASES)}"
     parser.add_argument("cases", nargs="*", metavar="case", help=names)
     return parser
 
@@ -122,11 +127,13 @@ def main(arguments):
     """Runs the benchmarks, and returns the exit status."""
     parser = _make_parser()
     options = parser.parse_args(arguments)
-    if (options.disks or options.chart) and options.peer != "minio":
-        parser.error("--disks and --chart need --peer=minio")
+    if (options.disks or options.chart or options.sizes) and options.peer != "minio":
+        parser.error("--disks, --chart and --sizes need --peer=minio")
     known = hard_disks.CASES if options.disks else versus.SETUPS if options.peer else CASES
     if options.overload:
         known = overload.CASES
+    elif options.sizes:
+        known = machine_sizes.CASES
     find = versus.choose_setup if known is versus.SETUPS else known.__contains__
     unknown = [name for name in options.cases if not find(name)]
     if unknown:
@@ -186,6 +193,9 @@ def _compare_deployments(options, chosen, scratch, pairs):
     bench = Bench(scratch, {}, options.quick, seconds=0.3 if options.quick else 3.0)
     if options.chart:
         return overview.measure_and_draw(options.chart, bench, options.pairs or 3)
+    if options.sizes:
+        machine_sizes.compare(chosen, bench, pairs)
+        return False
     if options.overload:
         _, has_failed = overload.compare(chosen, options.peer or options.base, scratch, pairs)
     elif options.disks:

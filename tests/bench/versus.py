@@ -40,7 +40,12 @@ LOADS = {
     "64k-alone": Load("64 KiB, 1 client", 64 * KIB, 200, 1),
     "1m-alone": Load("1 MiB, 1 client", MIB, 50, 1),
 }
-REQUESTS = (*(f"{method}-{name}" for name in LOADS for method in ("put", "get")), "list-4k")
+_MIXED = Load("10 MiB", 10 * MIB, 40, 20)
+REQUESTS = (
+    *(f"{method}-{name}" for name in LOADS for method in ("put", "get")),
+    "list-4k",
+    "mixed-10m",
+)
 
 
 @attrs.frozen
@@ -120,7 +125,9 @@ def compare(chosen, peer, bench, pairs):
 def measure_server(bench, server, setup):
     """Runs all loads on a new store, and returns their samples. It also prints each as a line of JSON."""
     needed_bytes = coded(sum(load.size * load.count for load in LOADS.values()))
-    settings = {} if setup.is_cached else {"MEMORY_ROW_CACHE_MIB": 0}
+    settings = {"stays_quiet": True}
+    if not setup.is_cached:
+        settings["MEMORY_ROW_CACHE_MIB"] = 0
     if server == MINIO:
         store = fresh_minio(
             bench, nodes=setup.nodes, drives=setup.drives, tls=setup.tls, needed_bytes=needed_bytes
@@ -157,6 +164,10 @@ def _run_loads(node, requests, *, quick):
         if "list" in methods:
             page = node.request("GET", "/bench", query=f"list-type=2&prefix={name}%2F")
             yield f"LIST {count:,} keys", node.get_again([page] * 3, 3)
+    if "mixed-10m" in requests:
+        count = 2 if quick else _MIXED.count
+        node.put_many("mixed/", count, _MIXED.size, _MIXED.clients)
+        yield f"mixed {_MIXED.title}", node.mix("mixed/", count, _MIXED.size, _MIXED.clients)
 
 
 @attrs.frozen

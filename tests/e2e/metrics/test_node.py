@@ -27,7 +27,7 @@ from tests.support.certificates import make_files
 from tests.support.e2e.callers import signed_in
 from tests.support.e2e.client import client_of
 from tests.support.e2e.expiry_rules import RULES
-from tests.support.e2e.gateways import gateways_of
+from tests.support.e2e.gateways import gateways_of, start_gateways
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.metrics.scraping import (
     ADMIN_LISTENER,
@@ -56,7 +56,7 @@ SETTINGS = {
     "STORECTL_NODE_WORKERS": "4",  # three gateways, which serve all clients
     "STORECTL_S3_IDLE_SECONDS": "10",  # the node keeps connections to itself, whose end one step waits for
     "STORECTL_S3_LIFECYCLE_DAY_SECONDS": "1",
-    "STORECTL_S3_MAX_CONNECTIONS_PER_ADDRESS": "10",
+    "STORECTL_S3_MAX_CONNECTIONS_PER_ADDRESS": "24",
     "STORECTL_S3_UPLOAD_DAYS": "10000",
     "STORECTL_S3_UPLOAD_PAUSE_SECONDS": "3",
 }
@@ -108,6 +108,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
             upload_beside_a_hung_drive,
             kill_gateways,
         ):
+            start_gateways(node)
             step(node, metrics)
         metrics.lint()
         lose_the_quorum(node, metrics)
@@ -263,7 +264,7 @@ def misbehave(node, metrics):
         client.begin("PUT", "/photos/stalled", bytes(MIB), 1000)
     url = urlsplit(node.endpoint)
     with contextlib.ExitStack() as stack, metrics.expecting(rises("s3_refused_connections_total")):
-        for _ in range(12):
+        for _ in range(30):
             stack.enter_context(socket.create_connection((url.hostname, url.port)))
     metrics.has("s3_connections", 0)
     metrics.has("s3_requests_in_flight", 0)
@@ -357,6 +358,7 @@ def kill_gateways(node, metrics):
         for pid in first, *others:
             os.kill(pid, signal.SIGKILL)
         metrics.has("processes", 4)
+        metrics.has("gateways", 3)
         ask(node, "HEAD", "/photos")
 
 

@@ -21,19 +21,26 @@ def start_gateways(node) -> list[int]:
     """Puts a node under load until each of its gateways takes clients, and returns them. One worker has none."""
     if STORAGE_NAME not in _children_of(node):
         return []
-    port = int(node.endpoint.rpartition(":")[2])
     deadline = time.monotonic() + PATIENCE
-    while not gateways_of(node):
-        assert time.monotonic() < deadline, f"no gateway has started:\n{node.log.read_text()}"
+    while not _do_all_take_clients(node):
+        assert time.monotonic() < deadline, f"a gateway takes no client:\n{node.log.read_text()}"
         demand_gateways(partial(_connect, node))
-    with contextlib.ExitStack() as stack:
-        while not all(tcp_connections(pid, port) for pid in gateways_of(node)):
-            assert time.monotonic() < deadline, (
-                f"a gateway takes no client:\n{node.log.read_text()}"
-            )
-            stack.enter_context(_connect(node))
-            time.sleep(0.1)
     return gateways_of(node)
+
+
+def _do_all_take_clients(node):
+    """New connections go to the process that has the fewest, so each gateway soon has one of these."""
+    gateways = gateways_of(node)
+    if not gateways:
+        return False
+    port = int(node.endpoint.rpartition(":")[2])
+    with contextlib.ExitStack() as stack, contextlib.suppress(FileNotFoundError):  # one has ended
+        for _ in range(2 * len(gateways) + 2):
+            stack.enter_context(_connect(node))
+            time.sleep(0.03)
+            if all(tcp_connections(pid, port) for pid in gateways):
+                return True
+    return False
 
 
 def _connect(node):

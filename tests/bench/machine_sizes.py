@@ -1,0 +1,210 @@
+"""Both ends of the range of machines: what a store takes at rest, and the rate that no number of cores can exceed.
+
+That *ceiling* is computed, and no large machine is needed. The storage process holds one interpreter lock, so it can
+use about one core. Its CPU time for a request therefore limits the cluster: the event loop alone gives an upper bound,
+and all its threads give a lower one. The figure that is compared is the lower one.
+"""
+
+import contextlib
+import hashlib
+import itertools
+import json
+import os
+import statistics
+import time
+from collections import defaultdict
+
+import attrs
+
+from cli.serve.demand import QUIET_SECONDS
+from cli.serve.supervisor import STORAGE_NAME, find_children
+from tests.bench import versus
+from tests.bench.core import GIB, KIB, MIB
+from tests.bench.minio import fresh_minio
+from tests.bench.paired import check_out
+from tests.support.e2e.client import client_of
+from tests.support.e2e.gateways import gateways_of, start_gateways
+from tests.support.e2e.process_usage import (
+    cpu_seconds,
+    exact_cpu_seconds,
+    main_thread_seconds,
+    occupied_mib,
+)
+from tests.support.waiting import block_until
+
+VERSION_1_3 = "352f161f"
+_WORKERS_AT_REST = 8
+_SETTLING_SECONDS = 45
+_RESTING_SECONDS = 60
+_CEILING_SIZES = {"4 KiB": 4 * KIB, "1 MiB": MIB}
+_CEILING_CLIENTS = 48
+_CEILING_SECONDS = 10
+_STORAGE_NICENESS = 8  # so that requests queue there and share commits, as on a larger machine
+
+
+@attrs.frozen
+class Figure:
+    """A measurement of this checkout, that with which it is compared, and the bound of their ratio."""
+
+    title: str
+    ours: float
+    theirs: float
+    bound: str
+
+
+def compare(chosen, bench, pairs):
+    """Runs the chosen cases, and prints a table of their medians."""
+    source = bench.scratch / "1.3"
+    check_out(VERSION_1_3, source)
+    former = attrs.evolve(bench, source=source)
+    found = defaultdict(list)
+    for number in pairs:
+        for name in chosen:
+            for figure in CASES[name](bench, former, is_ours_first=bool(number % 2)):
+                print(json.dumps(attrs.asdict(figure), ensure_ascii=False), flush=True)
+                found[figure.title].append(figure)
+    print(
+        "\n| figure | here | other | ratio | least … most | aim |\n|---|---:|---:|---:|---:|---:|"
+    )
+    for title, figures in found.items():
+        ratios = [figure.ours / figure.theirs for figure in figures]
+        ours = statistics.median(figure.ours for figure in figures)
+        theirs = statistics.median(figure.theirs for figure in figures)
+        print(
+            f"| {title} | {ours:.4g} | {theirs:.4g} | {statistics.median(ratios):.2f} "
+            f"| {min(ratios):.2f} … {max(ratios):.2f} | {figures[0].bound} |"
+        )
+
+
+def _rest(bench, former, **_):
+    """Idle stores do not disturb each other, so all are measured at once."""
+    single = {"drives": 1, "stays_quiet": True, "NODE_WORKERS": _WORKERS_AT_REST}
+    three = {"stays_quiet": True, "workers": _WORKERS_AT_REST}
+    with bench.fresh_node(GIB, **single) as ours:
+        with contextlib.ExitStack() as stack:
+            minio = fresh_minio(bench, nodes=1, drives=1, tls=False, needed_bytes=0)
+            minio = stack.enter_context(minio)
+            others = [
+                stack.enter_context(store)
+                for store in (
+                    former.fresh_node(**single),
+                    bench.fresh_cluster(**three),
+                    former.fresh_cluster(**three),
+                )
+            ]
+            time.sleep(_SETTLING_SECONDS)
+            single_now, single_then, three_now, three_then = _measure_cpu_percent([ours, *others])
+            minio_mib = occupied_mib(minio.list_processes())
+        yield Figure("one drive at rest, % of a core; 1.3", single_now, single_then, "≤ 0.1")
+        yield Figure("three nodes at rest, % of a core; 1.3", three_now, three_then, "≤ 0.15")
+        new_mib = occupied_mib(ours.list_processes())
+        yield Figure("one drive at rest, MiB; MinIO", new_mib, minio_mib, "≤ 1.1")
+        ours.put_many("small-", 4000, 4 * KIB)
+        ours.put_many("large-", 256, MIB)
+        ours.get_warm("large-", 256, 32)
+        assert gateways_of(ours.node)
+        block_until(lambda: not gateways_of(ours.node), 3 * QUIET_SECONDS)
+        time.sleep(_SETTLING_SECONDS)
+        used_mib = occupied_mib(ours.list_processes())
+        yield Figure("the same after a load, MiB; a new MinIO", used_mib, minio_mib, "≤ 1.1")
+
+
+def _measure_cpu_percent(stores):
+    def read():
+        return [sum(map(exact_cpu_seconds, store.list_processes())) for store in stores]
+
+    before = read()
+    time.sleep(_RESTING_SECONDS)
+    return [100 * (b - a) / _RESTING_SECONDS for a, b in zip(before, read(), strict=True)]
+
+
+def _ceiling(bench, former, *, is_ours_first):
+    """Three machines with four drives each. Three nodes have three gateways each, and twelve have two."""
+    stores = {
+        "three": lambda: bench.fresh_cluster(2 * GIB, drives=12, workers=4),
+        "1.3": lambda: former.fresh_cluster(2 * GIB, drives=12, workers=3),
+        "twelve": lambda: bench.fresh_cluster(2 * GIB, drives=12, nodes=12, workers=3),
+    }
+    ceilings = {}
+    for name in stores if is_ours_first else reversed(stores):
+        with stores[name]() as store:
+            ceilings[name] = _measure_ceilings(store)
+    for title, then in ceilings["1.3"].items():
+        three = ceilings["three"][title]
+        twelve = ceilings["twelve"][title]
+        yield Figure(f"ceiling of three nodes, PUTs of {title}; 1.3", three, then, "≥ 1.25")
+        yield Figure(
+            f"ceiling of twelve nodes, PUTs of {title}; three of 1.3", twelve, then, "≥ 2.5"
+        )
+
+
+def _measure_ceilings(store):
+    """Returns the ceiling in requests per second for each size."""
+    nodes = [store.node, *store.peers]
+    processes = [find_children(node.process.pid)[STORAGE_NAME] for node in nodes]
+    for pid in processes:
+        os.setpriority(os.PRIO_PROCESS, pid, _STORAGE_NICENESS)
+    ceilings = {}
+    for title, size in _CEILING_SIZES.items():
+        for node in nodes:
+            start_gateways(node)
+        store.put_many(f"warm-{size}-", 3 * _CEILING_CLIENTS, size, _CEILING_CLIENTS)
+        _, *fixed = _measure_cores(processes, lambda: _trickle(nodes))
+        batches = _sign_puts(store, size)
+        measured, *busy = _measure_cores(
+            processes, lambda batches=batches: store.measure(batches, seconds=_CEILING_SECONDS)
+        )
+        rate = measured.result.rate
+        least, most = (
+            rate * (1 - idle) / (used - idle) for used, idle in zip(busy, fixed, strict=True)
+        )
+        shown = {"nodes": len(nodes), "size": title, "rate": round(rate, 1)}
+        shown |= {"fixed_cores": round(fixed[0], 3), "ceiling": [round(least), round(most)]}
+        print(json.dumps(shown), flush=True)
+        ceilings[title] = least
+    return ceilings
+
+
+def _sign_puts(store, size):
+    body = os.urandom(size)
+    digest = hashlib.sha256(body).hexdigest()
+    count = 10_000 if size < MIB else 1000
+    paths = [f"/bench/{size}-{number}" for number in range(count)]
+    puts = [store.request("PUT", path, body=body, digest=digest) for path in paths]
+    return [puts[client::_CEILING_CLIENTS] for client in range(_CEILING_CLIENTS)]
+
+
+def _trickle(nodes):
+    """Sends just enough requests to keep the heartbeats at their pace, whose cost does not grow with the load."""
+    deadline = time.monotonic() + _CEILING_SECONDS / 2
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(client_of(node)) for node in nodes]
+        for client in itertools.cycle(clients):
+            assert client.ask("HEAD", "/bench/missing")[0] == 404
+            time.sleep(2 / len(nodes))
+            if time.monotonic() > deadline:
+                return
+
+
+def _measure_cores(processes, work):
+    """Returns the result of `work`, and the cores of the busiest process: of all its threads, and of its event loop."""
+    clocks = cpu_seconds, main_thread_seconds
+    before = {(clock, pid): clock(pid) for clock in clocks for pid in processes}
+    begun = time.monotonic()
+    result = work()
+    seconds = time.monotonic() - begun
+    used = [max(clock(pid) - before[clock, pid] for pid in processes) for clock in clocks]
+    return result, used[0] / seconds, used[1] / seconds
+
+
+def _bodies(bench, _former, *, is_ours_first):
+    servers = [versus.OURS, versus.MINIO] if is_ours_first else [versus.MINIO, versus.OURS]
+    for cell, bound in (("three-https:get-16m", "≥ 0.75"), ("three-http:mixed-10m", "≥ 0.7")):
+        setup = versus.choose_setup(cell)
+        samples = {server: versus.measure_server(bench, server, setup)[0] for server in servers}
+        ours = samples[versus.OURS]
+        title = f"{ours.setup}, {ours.request}, per second; MinIO"
+        yield Figure(title, ours.ops, samples[versus.MINIO].ops, bound)
+
+
+CASES = {"rest": _rest, "ceiling": _ceiling, "bodies": _bodies}
