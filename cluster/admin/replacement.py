@@ -232,7 +232,7 @@ async def _choose_new(
 
 async def _check_unused(node: Node, unused: KnownDrive) -> None:
     """Refuses a drive that has old rows, because these would bring deleted data back."""
-    if not await node.core.healing.spreader.is_fresh(unused.ref):
+    if not await node.core.spreader.is_fresh(unused.ref):
         raise ConfigError(
             f"{unused.name} does not answer, or has held data before: empty its directory, and add it again"
         )

@@ -7,6 +7,7 @@ import trio
 from cluster.admin.index_renewal import IndexRenewal
 from cluster.admin.new_volumes import NewVolumes
 from cluster.admin.replaced_drives import check_replaced_drives
+from cluster.base.activity import ActivityWatch
 from cluster.node.running import Node
 
 _CHECK_SECONDS = 5.0
@@ -17,6 +18,7 @@ async def run_replacements(node: Node, emit: Callable[[object], None]) -> None:
     switch = node.core.background.switch
     volumes = NewVolumes(node)
     renewal = IndexRenewal(node, emit)
+    watch = ActivityWatch(node.core.activity)
     while True:
         if not switch.is_paused:
             await volumes.step()
@@ -24,3 +26,5 @@ async def run_replacements(node: Node, emit: Callable[[object], None]) -> None:
         await check_replaced_drives(node)
         if not switch.is_paused:
             await renewal.step()
+        if not node.slots.find_damaged():
+            await watch.rest()

@@ -92,6 +92,7 @@ class DriveSlots:
     def _set_drives(self, drives: Mapping[DriveId, IndexedDrive | AbsentDrive]) -> None:
         """Replaces `by_id`, and wakes the callers of `wait_changed`."""
         self.by_id = drives  # copy on write; running requests keep the old mapping
+        self.settings.background.activity.note()
         changed = self._changed
         self._changed = trio.Event()
         changed.set()

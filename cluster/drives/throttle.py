@@ -15,6 +15,7 @@ import attrs
 import msgspec
 import trio
 
+from cluster.base.activity import Activity
 from cluster.base.ids import DriveId
 from cluster.drives.scrub_window import ScrubWindow
 from cluster.drives.window import Window
@@ -109,7 +110,7 @@ def weigh_piece(size: int) -> int:
 
 
 class BackgroundSwitch:
-    """What the throttles of a node share: the operators' settings, and the contention with clients.
+    """What the throttles of a node share: the operators' settings, the contention with clients, and the activity.
 
     Background work is paused until the settings are known. The node sets `count_waiting` to a function that returns
     the average number of waiting requests that its work competes with (see cluster.drives.contention).
@@ -118,6 +119,7 @@ class BackgroundSwitch:
     def __init__(self, settings: BackgroundSettings | None = None) -> None:
         self.settings = settings
         self.count_waiting: Callable[[], float] = lambda: 0.0
+        self.activity = Activity()
         self._changed = trio.Event()
         self._throttles: dict[DriveId | None, Throttle] = {}
         # All drives of a node share one interpreter, so the work of many must not add up while clients are active.
@@ -204,6 +206,7 @@ class BackgroundSwitch:
         """Applies these settings from now on."""
         if settings != self.settings:
             self.settings = settings
+            self.activity.note()
             self.wake()
 
     def wake(self) -> None:

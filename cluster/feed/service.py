@@ -8,6 +8,7 @@ from weakref import WeakKeyDictionary
 import attrs
 import trio
 
+from cluster.base.activity import Activity, ActivityWatch
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.base.supervision import Emit, keep_running
 from cluster.drives.drive import VOTING, DriveStatus
@@ -49,12 +50,14 @@ class ChangeFeed(SubscriberQueues):
         layout: Callable[[], Layout],
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         drive_statuses: Callable[[], Awaitable[Sequence[DriveStatus]]],
+        activity: Activity,
         emit: Emit,
         settings: FeedSettings | None = None,
     ) -> None:
         super().__init__(registers, layout)
         self._own = own
         self._drive_statuses = drive_statuses
+        self._activity = activity
         self._emit = emit
         self._settings = settings if settings is not None else FeedSettings()
         self._collector: ChangeCollector | None = None  # started once this node has a voting drive
@@ -114,10 +117,13 @@ class ChangeFeed(SubscriberQueues):
 
     async def run(self) -> None:
         """Runs until cancelled. It accesses no drive unless that drive has changes."""
+        watch = ActivityWatch(self._activity)
         try:
             async with trio.open_nursery() as nursery:
                 while True:
-                    self._review(nursery)
+                    has_changes = self._review(nursery)
+                    if not has_changes:
+                        await watch.rest()
                     await trio.sleep(self._settings.review_seconds)
         finally:
             self._resign()
@@ -157,10 +163,11 @@ class ChangeFeed(SubscriberQueues):
                 ranks.setdefault(outbox, {})[partition] = rank
         return ranks
 
-    def _review(self, nursery: trio.Nursery) -> None:
+    def _review(self, nursery: trio.Nursery) -> bool:
         """Takes up or gives up the lead of partitions, and has the outboxes searched for changes that were missed.
 
         This node leads a partition if it has the voting drive of rank 0 in it. See `_own_outboxes` for the ranks.
+        Returns whether any outbox may hold changes.
         """
         ranks = self._rank_outboxes()
         if ranks and self._collector is None:
@@ -188,6 +195,7 @@ class ChangeFeed(SubscriberQueues):
                 if led.get(partition) is outbox and led_before.get(partition) is not outbox
             ]
             self._search_if_due(outbox, partition_ranks, newly_led, now)
+        return not all(outbox.is_empty for outbox in ranks)
 
     def _search_if_due(
         self,

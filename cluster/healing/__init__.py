@@ -15,5 +15,5 @@ are always repaired first, because a drive learns from a record which shards it 
 operator can change at run time.
 
 Every node does this work for its own drives. The state that matters is on the drives or in the layout, so a round that
-fails or is interrupted is simply repeated.
+fails or is interrupted is simply repeated. A task without work rests until there is activity (cluster.base.activity).
 """

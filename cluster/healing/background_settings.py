@@ -1,15 +1,16 @@
 """Stores the cluster's background settings in a system document, and keeps this node's switch in sync with it."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 
 import msgspec
 import trio
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import (
     ClusterError,
     OutcomeUnknownError,
 )
+from cluster.base.wakeups import Wakeup, wait_for_any
 from cluster.drives.throttle import (
     BACKGROUND_DOCUMENT,
     BACKGROUND_HEADER,
@@ -38,7 +39,7 @@ class BackgroundControl:
         """Creates the control.
 
         `notify` reports changed documents to the peers. In case such a notification is lost, the document is also
-        polled every `read_seconds`.
+        read `read_seconds` after any activity.
         """
         self._document = Document(
             registers, BACKGROUND_DOCUMENT, _decoder, BackgroundSettings(), BACKGROUND_HEADER
@@ -46,18 +47,23 @@ class BackgroundControl:
         self.switch = switch
         self._notify = notify
         self._read_seconds = read_seconds
-        self._outdated = trio.Event()
+        self._outdated = Wakeup()
 
     async def run(self) -> None:
-        """Reads the document periodically, and immediately after each change. Runs until cancelled."""
+        """Reads the document immediately after each change, and a while after any activity. Runs until cancelled."""
+        watch = ActivityWatch(self.switch.activity)
+
+        async def wait_for_poll() -> None:
+            await watch.rest()
+            await trio.sleep(self._read_seconds)
+
         while True:
-            self._outdated = trio.Event()  # reset first, so that no change is missed
-            pause = _RETRY_SECONDS
-            with suppress(ClusterError):
+            try:
                 self.switch.apply(await self._document.read())
-                pause = self._read_seconds
-            with trio.move_on_after(pause):
-                await self._outdated.wait()
+            except ClusterError:
+                await self._outdated.wait(_RETRY_SECONDS)
+            else:
+                await wait_for_any(self._outdated.wait, wait_for_poll)
 
     async def read(self) -> BackgroundSettings:
         """Returns the settings as a quorum has them. Raises ClusterError."""

@@ -1,6 +1,7 @@
 """Runs the background work of a node's drives, with one loop for each kind of work.
 
 Each loop runs bounded rounds with delays between them, because background work must not slow down client requests.
+A loop that has no work rests until there is activity (see cluster.base.activity).
 """
 
 import math
@@ -12,6 +13,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, NodeId, RowKey
 from cluster.base.supervision import keep_all_running
@@ -32,7 +34,6 @@ from cluster.healing.gc.fences import (
     mark_deleted_buckets,
 )
 from cluster.healing.rebalance.layout_changes import LayoutChanger
-from cluster.healing.rebalance.system_spreading import SystemSetSpreader
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, span_of
 from cluster.layout.document import Layout
@@ -97,15 +98,14 @@ class Healing:
         self.layout_changer = LayoutChanger(
             me, agreement, registers, layout_drives, is_routable, own, settings
         )
-        self.spreader = SystemSetSpreader(
-            me, agreement, registers, layout_drives, is_routable, settings
-        )
         self._layout_drives = layout_drives
         self._scans: dict[tuple[DriveId, KeySpace], AntiEntropyScan] = {}
         self._hint_cursors: dict[tuple[DriveId, KeySpace], dict[DriveId, RowKey]] = {}
         # For each group of drives, the deleted buckets whose fences wait to be dropped.
         self._vanished: dict[frozenset[DriveRef], VanishedBuckets] = {}
-        self._rounds = 0  # of hinted handoff
+        # The rounds of hinted handoff since it last rested, and how many it takes to ask each peer once.
+        self._rounds = 0
+        self._turns = 1
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -113,16 +113,10 @@ class Healing:
         await keep_all_running(
             {
                 "change the layout": self._change_layout,
-                "growth": self.spreader.run,
                 "refresh the layout": partial(
                     self._every, settings.layout_seconds, self._refresh_layout
                 ),
-                "fill missing rows": partial(
-                    self._every, settings.catch_up_seconds, self._fill_missing_rows
-                ),
-                "refill lost ranges": partial(
-                    self._every, settings.catch_up_seconds, self._refill_lost_ranges
-                ),
+                "catch up": partial(self._every, settings.catch_up_seconds, self._catch_up),
                 "anti-entropy scan": partial(
                     self._every, settings.cleanup_seconds, self._scan_rows
                 ),
@@ -134,12 +128,15 @@ class Healing:
         )
 
     async def _change_layout(self) -> None:
-        """Advances layout changes: continuously while rows are being copied, and otherwise with exponential backoff."""
+        """Advances layout changes: continuously while rows are being copied, and otherwise with exponential backoff.
+
+        While this node has no part in any change, it only waits for the next layout.
+        """
         changer = self.layout_changer
         longest = self._settings.layout_change_seconds
         pause = longest
         while True:
-            with trio.move_on_after(pause) as waiting:
+            with trio.move_on_after(pause if changer.has_work else math.inf) as waiting:
                 await self._agreement.wait_changed()
             begun = trio.current_time()
             layout = self._agreement.current
@@ -154,19 +151,23 @@ class Healing:
             pause = min(pause, longest)
 
     async def _every(self, seconds: float, work: Callable[[], Awaitable[float | None]]) -> None:
-        """Calls `work` every `seconds`, or sooner if it returns a shorter delay.
+        """Calls `work` every `seconds`, or sooner if it returns a shorter delay. None says that it has no work left.
 
         While clients wait, the throttle lengthens such a delay in proportion to the duration of the round.
         """
+        watch = ActivityWatch(self._throttle.switch.activity)
         pause = seconds
         while True:
             await trio.sleep(pause)
             begun = trio.current_time()
-            wanted = None
+            wanted: float | None = seconds
             with suppress(ClusterError):  # no quorum now: the next round tries again
                 wanted = await work()
-            delay = self._delay_since(begun)
-            pause = seconds if wanted is None else min(seconds, max(wanted, delay))
+            if wanted is None:
+                await watch.rest()
+                pause = seconds
+            else:
+                pause = min(seconds, max(wanted, self._delay_since(begun)))
 
     def _delay_since(self, begun: float) -> float:
         """Returns the seconds that the throttle wants to pass after work that has run from `begun` until now."""
@@ -180,15 +181,40 @@ class Healing:
         except (LayoutConflictError, LayoutError) as error:
             self._emit(LayoutInDoubt(str(error)))
 
-    async def _fill_missing_rows(self) -> float | None:
+    async def _catch_up(self) -> float | None:
+        """Brings this node's drives the layout and the rows that they have missed or lost.
+
+        Returns 0 if another round should follow at once, the usual interval if work may be left, and otherwise None.
+        """
+        await self._agreement.refresh_copies()
+        has_more, has_left = await self._fill_missing_rows()
+        has_refilled = await self._refill_lost_ranges()
+        if has_more or has_refilled:
+            return 0.0
+        has_unasked_peers = self._rounds < self._turns
+        if has_left or has_unasked_peers or self._knows_of_gaps():
+            return self._settings.catch_up_seconds
+        self._rounds = 0
+        self._turns = 1
+        return None
+
+    def _knows_of_gaps(self) -> bool:
+        """Returns whether a drive of this node knows that it lacks the layout or rows, or that another drive does."""
+        drives = [drive for _, drive in self._held_key_spaces()]
+        has_losses = any(drive.lost_rows and drive.lost_rows.losses().ranges for drive in drives)
+        is_in_sync = all(drive.is_in_sync for drive in drives)
+        return has_losses or not is_in_sync or self._agreement.has_outdated_copies
+
+    async def _fill_missing_rows(self) -> tuple[bool, bool]:
         """Copies missed rows to this node's drives, concurrently so that their requests to a node share one RPC.
 
-        Returns 0 if another round should follow at once, and None if the usual interval will do.
+        Returns whether another round should follow at once, and whether a peer may have hints left for these drives.
         """
         has_more = False
+        has_left = False
 
         async def work(target: tuple[KeySpace, Drive]) -> None:
-            nonlocal has_more
+            nonlocal has_more, has_left
             key_space, drive = target
             copier = Copier(self._registers, key_space, self._settings)
             cursors = self._hint_cursors.setdefault((drive.drive_id, key_space), {})
@@ -198,6 +224,7 @@ class Healing:
             rows = await fill_missing_rows(copier, drive)
             has_many_hints = 2 * hints.dropped > self._settings.rows  # more than half a page
             has_more |= rows.brought > 0 or has_many_hints
+            has_left |= not hints.found_none
 
         voting = [
             (key_space, drive)
@@ -207,18 +234,18 @@ class Healing:
         behind = {key_space for key_space in dict(voting) if not self._is_in_sync(key_space)}
         self._rounds += 1
         targets = [(key_space, drive) for key_space, drive in voting if key_space in behind]
-        await for_each(targets, self._settings.at_once, work)
-        return 0.0 if has_more else None
+        failures = await for_each(targets, self._settings.at_once, work)
+        return has_more, has_left or failures > 0
 
-    async def _refill_lost_ranges(self) -> float | None:
-        """Refills a page of each range of rows that a drive of this node has lost. Returns 0 if any has advanced."""
+    async def _refill_lost_ranges(self) -> bool:
+        """Refills a page of each range of rows that a drive of this node has lost. Returns whether any has advanced."""
         has_advanced = False
         for drive in [hosted.lost_rows for hosted in self._own().values() if hosted.lost_rows]:
             for lost in drive.losses().ranges:
                 with suppress(ClusterError, DriveError):  # other ranges may have other sources
                     await refill_page(self._registers, self._settings, drive, lost)
                     has_advanced = True
-        return 0.0 if has_advanced else None
+        return has_advanced
 
     def _is_in_sync(self, key_space: KeySpace) -> bool:
         """Returns whether this node has all drives of a key space, and none of them has missed a row."""
@@ -311,6 +338,7 @@ class Healing:
         peers = self._voting_peers(copier, drive)
         start, _ = span_of(copier.key_space)
         turns = math.ceil(len(peers) / _PEERS_PER_ROUND)
+        self._turns = max(self._turns, turns)
         chosen = []
         for index, peer in enumerate(peers):
             has_turn = index % turns == self._rounds % turns

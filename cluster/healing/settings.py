@@ -13,7 +13,7 @@ from cluster.register.keys import AFTER_SYSTEM
 
 @attrs.frozen(kw_only=True)
 class HealingSettings:
-    """The tuning parameters of background work.
+    """The tuning parameters of background work. A task that rests skips its rounds (see cluster.base.activity).
 
     Attributes:
         limits: The limits of the age rule. They must equal those of the drives' acceptors.

@@ -149,6 +149,7 @@ class Coordinator(abc.ABC):
             on_excluded=self.excluded.set,
             is_told=self._is_told,
             on_news=self._on_peer_news,
+            on_commits=self._on_peer_commits,
         )
         self.layout_drives = LayoutDrives(
             self._host, lambda: self.layout, self._own, self.peers.node, self._make_drive
@@ -266,6 +267,9 @@ class Coordinator(abc.ABC):
 
     def _on_peer_news(self) -> None:  # noqa: B027 - optional
         """A hook that is called when a peer is late, or its state has changed."""
+
+    def _on_peer_commits(self) -> None:  # noqa: B027 - optional
+        """A hook that is called when the drives of a peer turn out to have committed something."""
 
     def _on_layout(self, old: Layout, new: Layout) -> None:
         """A hook that is called after the layout has changed."""

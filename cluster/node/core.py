@@ -16,7 +16,7 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running, run_together
 from cluster.drives.contention import NodeLoad, count_competitors
-from cluster.drives.drive import DriveStatus
+from cluster.drives.drive import ANSWERING, DriveStatus
 from cluster.drives.statuses import ask_statuses
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.hosted_drive import HostedDrive
@@ -26,6 +26,7 @@ from cluster.healing.gc.quota_limits import QuotaLimits
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.healing.rebalance.progress import MoveRecorder
 from cluster.healing.rebalance.rebalancer import Rebalancer
+from cluster.healing.rebalance.system_spreading import SystemSetSpreader
 from cluster.healing.recoding.recoder import Recoder
 from cluster.healing.repair.completion import Completion
 from cluster.healing.repair.shards import ShardRepair
@@ -43,6 +44,7 @@ from cluster.node.stop_gate import StopGate
 from cluster.objects.write_counts import WriteCounts
 from cluster.rpc.node import RemoteNode
 from cluster.rpc.server import DriveServer
+from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.history import LayoutAdopted, describe_change
 from cluster.transport.base import Transport
 
@@ -87,6 +89,8 @@ class Core(Coordinator):
         self.gateways = GatewayGroup(self._describe_node, self._on_heard)
         self._create_guards()
         self.background = self._make_background_control(background or BackgroundSwitch())
+        self.activity = self.background.switch.activity
+        self.activity.is_steady = self._is_steady
         self.store.context.wait_meter.in_cluster = self._count_all_waiting
         self._create_healing()
         self._create_data_movers()
@@ -95,6 +99,7 @@ class Core(Coordinator):
             lambda: self.layout,
             own,
             self.drive_statuses,
+            self.activity,
             runtime.emit,
             settings.feed,
         )
@@ -179,6 +184,14 @@ class Core(Coordinator):
         switch = self.background.switch
         self.recoder = Recoder(self.store.context, self._own, settings, switch)
         notices = self.store.context.stop_notices
+        self.spreader = SystemSetSpreader(
+            self.me,
+            self.agreement,
+            self.registers,
+            self.layout_drives,
+            self.peers.is_routable,
+            settings,
+        )
         self.rebalancer = Rebalancer(
             self.me,
             self.agreement,
@@ -245,6 +258,17 @@ class Core(Coordinator):
         """Returns how far this node's wall clock can be trusted now."""
         return self.clock_watch.verdict()
 
+    def _is_steady(self) -> bool:
+        """Returns whether no change of the layout is in progress, and all nodes and needed drives are in service."""
+        layout = self.layout
+        is_system_set_moving = layout.system_next or layout.system_previous
+        if layout.has_moves or layout.code_change is not None or is_system_set_moving:
+            return False
+        needed = (*layout.all_drives(), *(entry.ref for entry in usable_drives(layout)))
+        drives = (*map(self.layout_drives.drive, needed), *self._own().values())
+        are_nodes_up = all(map(self.is_up, layout.members))
+        return are_nodes_up and all(drive.state in ANSWERING for drive in drives)
+
     def _count_waiting(self) -> float:
         """Returns the average number of client requests that are waiting in the processes of this node."""
         return self.store.context.wait_meter.average() + self.gateways.count_waiting()
@@ -265,12 +289,14 @@ class Core(Coordinator):
 
     async def _notify(self, names: Sequence[bytes]) -> None:
         """Tells the other nodes, and this node's gateways, that these system documents have changed."""
+        self.activity.note()
         await run_together(partial(super()._notify, names), partial(self.gateways.sync, names))
 
     async def _invalidate(self, names: Sequence[bytes]) -> None:
         """Invalidates, in all processes of this node, cached system documents that another node has changed."""
         self.credentials.invalidate(names)
         self.background.invalidate(names)
+        self.activity.note()
         await self.gateways.sync(names)
 
     def _describe_node(self, known_epoch: int, invalidated: Sequence[bytes]) -> NodeState:
@@ -324,6 +350,7 @@ class Core(Coordinator):
 
     def _on_layout(self, old: Layout, new: Layout) -> None:
         self.gateways.wake()
+        self.activity.note()
         self.runtime.emit(LayoutAdopted(new.epoch, describe_change(old, new)))
 
     async def run(self) -> None:
@@ -331,7 +358,6 @@ class Core(Coordinator):
         await keep_all_running(
             {
                 "table": self.registers.run,
-                "agreement": self.agreement.update_copies,
                 "peers": partial(self.peers.run, self.agreement.wait_changed),
                 "clocks": self.clock_watch.run,
                 "gossip": self.gossip.run,
@@ -343,9 +369,9 @@ class Core(Coordinator):
                     self.repair.run, self.agreement.wait_changed, self._completion.step
                 ),
                 "recoder": partial(self.recoder.run, self.agreement.wait_changed),
-                "rebalancer": self.rebalancer.run,
+                "rebalancer": partial(self.rebalancer.run, self.spreader),
                 "progress of moves": MoveRecorder(
-                    self.rebalancer, self.registers, self.runtime
+                    self.rebalancer, self.registers, self.activity, self.runtime
                 ).run,
                 "change feed": self.feed.run,
                 "maintenance": self.maintenance.run,
@@ -355,7 +381,11 @@ class Core(Coordinator):
             self.runtime.emit,
         )
 
+    def _on_peer_commits(self) -> None:
+        self.activity.note()  # they may include hints for this node's drives
+
     def _on_peer_news(self) -> None:
+        self.activity.note()
         self.gateways.wake()
 
     def _on_heard(self, peer: NodeId, heard_at: float) -> None:

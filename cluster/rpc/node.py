@@ -67,6 +67,9 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     name_of: Callable[[NodeId], str] = str  # a node's display name
     is_told: Callable[[NodeId], bool] = lambda _: False  # see PeerMonitor
     on_news: Callable[[], None] = lambda: None  # likewise; also called if a drive's state changes
+    on_commits: Callable[[], None] = lambda: (
+        None
+    )  # a pong shows that the peer's drives have written
 
 
 class PeerView(msgspec.Struct, frozen=True, array_like=True):
@@ -235,6 +238,8 @@ class RemoteNode:
                 earlier = known.get(drive, latest)
                 merged[drive] = latest._replace(durable=max(latest.durable, earlier.durable))
         self.watermarks = merged
+        if merged != known:
+            self._me.on_commits()
 
     def _mark_down(self, problem: str, error: Exception) -> None:
         """Marks the peer as down. `problem` continues the sentence "node NAME ...", and `error` is the cause."""

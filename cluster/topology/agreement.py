@@ -31,7 +31,6 @@ from cluster.register.records import Version
 from cluster.topology.changes.history import add_to_history
 
 LAYOUT_DOCUMENT = b"layout"
-UPDATE_SECONDS = 5.0
 KEEP_SECONDS = 5.0
 _TRIES = 8  # attempts of a change that loses the race against other changes
 
@@ -118,15 +117,14 @@ class LayoutAgreement:
         await self._too_old.wait()
         raise FeatureLevelError(self._why_too_old)
 
-    async def update_copies(self) -> None:
-        """Periodically updates drives that were offline while the layout changed. Runs until cancelled."""
-        while True:
-            await trio.sleep(UPDATE_SECONDS)
-            await self.refresh_copies()
+    @property
+    def has_outdated_copies(self) -> bool:
+        """Whether a drive of this node has an older layout or none, as after it was offline during a change."""
+        return any(copy.epoch < self.current.epoch or not copy.data for copy in self._copies())
 
     async def refresh_copies(self) -> None:
-        """Writes the layout in force to the node's drives that have an older one, or none."""
-        if any(copy.epoch < self.current.epoch or not copy.data for copy in self._copies()):
+        """Writes the layout in force to the node's drives, if any of their copies is outdated."""
+        if self.has_outdated_copies:
             async with self._lock:
                 await self._write_copies(self.current, self.encoded)
 

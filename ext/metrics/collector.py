@@ -13,11 +13,13 @@ from cluster.admin.service import AdminContext
 from cluster.base.errors import ClusterError
 from cluster.base.meters import METERS, GaugeMeter
 from cluster.base.supervision import run_together
+from cluster.base.wakeups import wait_for_any
 from cluster.layout.names import name_of
 from cluster.node.running import Node
 from ext.metrics.events import DRIVE_FAULTS, PEER_OUTAGES
 from ext.metrics.history import SAMPLE_SECONDS, TrafficHistory
 from ext.metrics.processes import NodeTotals, Readings, ReadMeters
+from ext.metrics.requests import REQUEST_COUNTED
 from ext.metrics.status import Sample, sample_status
 from ext.metrics.usage import count_buckets, sample_savings, sample_usage
 
@@ -67,9 +69,14 @@ class MetricsCollector:
         self._sources[name] = _CachedSamples(read_in_time, longest_seconds=longest_seconds)
 
     async def run(self) -> None:
-        """Reads the meters of the processes regularly, so that little is lost if a gateway dies. Never returns."""
+        """Reads the meters of the processes regularly while there are requests or gateways. Runs until cancelled.
+
+        Little is therefore lost if a gateway dies, and no request if it exits after a quiet time.
+        """
         while True:
             await self.read_processes()
+            await wait_for_any(REQUEST_COUNTED.wait, self._node.core.gateways.wait_running)
+            self.history.add_quiet(trio.current_time())
             await trio.sleep(SAMPLE_SECONDS)
 
     async def read_processes(self) -> Readings:

@@ -32,7 +32,7 @@ class _Point(NamedTuple):
 
 
 class _Timeline:
-    """Totals at increasing times. A total is kept if it is at least `step` seconds newer than the one before it."""
+    """Totals at increasing times. A total is kept if it is `step` newer than the one before, or precedes a gap."""
 
     def __init__(self, step: float, seconds: float, start: float, zero: Tally) -> None:
         self._step = step
@@ -47,9 +47,15 @@ class _Timeline:
         compact: Tally = array("d", total)
         if compact == points[-1].total:
             compact = points[-1].total  # shared, so that an idle node needs little memory
-        if len(points) > 1 and points[-1].time - points[-2].time < self._step:
-            points.pop()
+        if len(points) > 1:
+            kept_at = points[-2].time
+            precedes_gap = now - kept_at >= 2 * self._step
+            if points[-1].time - kept_at < self._step and not precedes_gap:
+                points.pop()
         points.append(_Point(now, compact))
+
+    def repeat(self, now: float) -> None:
+        self.add(now, self._points[-1].total)
 
     def at(self, time: float) -> Tally:
         """Interpolates the total. Outside the known period, it is the oldest or the newest one."""
@@ -94,6 +100,12 @@ class TrafficHistory:
         if self._cpu is None:
             self._cpu = _Timeline(SAMPLE_SECONDS, _LOAD_SECONDS, now, cpu)
         self._cpu.add(now, cpu)
+        self._latest = now
+
+    def add_quiet(self, now: float) -> None:
+        """Records that there has been no traffic since the last reading, so that later traffic is not spread back."""
+        for timeline in (self._fine, self._coarse, *self._operations.values()):
+            timeline.repeat(now)
         self._latest = now
 
     def steps(self, end: float, step: float, count: int) -> list[list[float]]:

@@ -1,11 +1,13 @@
 """Counts S3 requests. `count_request` runs once for every request, in the process that has served it."""
 
 from cluster.base.meters import CounterMeter, HistogramMeter
+from cluster.base.wakeups import Wakeup
 from s3.answered import Answered
 from s3.protocol.router import HEALTH
 from s3.sts import STS_ACTIONS
 
 MAX_LABELLED_BUCKETS = 100
+REQUEST_COUNTED = Wakeup()  # for the task that keeps the history of the traffic
 _UPLOADS = frozenset({"PutObject", "UploadPart"})
 
 S3_REQUESTS = CounterMeter(
@@ -78,6 +80,7 @@ def count_request(event: Answered) -> None:
     operation = (name,)
     received = event.received_bytes
     sent = event.sent_bytes
+    REQUEST_COUNTED.set()
     S3_REQUESTS.add(1, (name, str(status)))
     S3_FIRST_BYTE.observe(event.first_byte_seconds, operation)
     _DURATION.observe(event.seconds, operation)

@@ -128,6 +128,7 @@ class _Process:
             list_tiers=node.core.registries.of(TIERS).all,
             is_mine=node.is_assigned,
             may_delete=lambda: not node.core.outbound.is_off("tiers"),
+            activity=node.core.activity,
             wait_running=node.core.wait_until_expiry_runs,
         )
         scrubber = TierScrubber(

@@ -14,6 +14,7 @@ import trio
 import xxhash
 from msgspec.structs import replace
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ClusterError, CorruptError, NotFoundError, UnavailableError
 from cluster.base.ids import DataId
 from cluster.base.supervision import run_for_each
@@ -95,21 +96,25 @@ class TierScrubber:
 
     async def run(self) -> None:
         """Runs until cancelled."""
+        watch = ActivityWatch(self._switch.activity)
         has_more = False
         while True:
             await trio.sleep(0 if has_more else self._settings.poll_seconds)
             await self._switch.wait_running()
             has_more = False
-            if self._is_mine():
-                with suppress(ClusterError):  # no quorum now
-                    has_more = await self._take_turns()
+            with suppress(ClusterError):  # no quorum now
+                storage = self._store.context.tiers.storage
+                tiers = await storage.list_tiers() if self._is_mine() else ()
+                if tiers:
+                    has_more = await self._take_turns(tiers)
+                else:
+                    await watch.rest()
 
-    async def _take_turns(self) -> bool:
+    async def _take_turns(self, tiers: Collection[str]) -> bool:
         """Does one step for each tier, and returns whether any had work to do."""
         context = self._store.context
         has_worked = False
-        tiers = await context.tiers.storage.list_tiers()
-        known = await health_of_tiers(context.registers).read() if tiers else {}
+        known = await health_of_tiers(context.registers).read()
         is_review_due = trio.current_time() >= self._review_at
         for tier in tiers:
             health = known.get(tier, TierHealth())

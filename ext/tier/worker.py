@@ -3,7 +3,7 @@
 Every node reads the tasks that are due, and runs its share. It is safe for two nodes to run the same task.
 """
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from functools import partial
 
@@ -11,6 +11,7 @@ import attrs
 import msgspec
 import trio
 
+from cluster.base.activity import Activity, ActivityWatch
 from cluster.base.errors import ClusterError, CorruptError
 from cluster.base.ids import DataId, RowKey
 from cluster.base.supervision import keep_all_running
@@ -64,15 +65,17 @@ class TierWorker:
         list_tiers: Returns the names of all tiers. Raises ClusterError.
         is_mine: Returns whether this node is responsible for the work item with a number.
         may_delete: Returns whether copies on the tiers are this store's to delete.
+        activity: Ends the rest of a store that has no tiers.
         wait_running: Waits while background work or garbage collection is paused.
     """
 
     context: StoreContext
     restorer: Restorer
     settings: TaskSettings
-    list_tiers: Callable[[], Awaitable[Iterable[str]]]
+    list_tiers: Callable[[], Awaitable[Collection[str]]]
     is_mine: Callable[[int], bool]
     may_delete: Callable[[], bool]
+    activity: Activity
     wait_running: Callable[[], Awaitable[None]]
     _busy: set[tuple[TaskQueue, DataId]] = attrs.field(init=False, factory=set)
 
@@ -83,6 +86,7 @@ class TierWorker:
 
     async def _serve(self, queue: TaskQueue) -> None:
         slots = trio.Semaphore(_AT_ONCE[queue])
+        watch = ActivityWatch(self.activity)
         async with trio.open_nursery() as nursery:  # a long task outlives its pass
             while True:
                 jitter = 0.75 + self.context.runtime.rng.random() / 2
@@ -90,8 +94,11 @@ class TierWorker:
                 if queue is TaskQueue.CLEANUP and not self.may_delete():
                     continue  # no copies are made either, so the existing ones bound the queue
                 with suppress(ClusterError):  # no quorum now
-                    for tier in await self.list_tiers():
+                    tiers = await self.list_tiers()
+                    for tier in tiers:
                         await self._start_due(tier, queue, slots, nursery)
+                    if not tiers:
+                        await watch.rest()
 
     async def _start_due(
         self, tier: str, queue: TaskQueue, slots: trio.Semaphore, nursery: trio.Nursery

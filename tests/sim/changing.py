@@ -9,7 +9,7 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from tests.support.drives.memory.drive import MemoryDrive
-from tests.support.sim.cluster import ClusterWorld, LocalDriveProxy
+from tests.support.sim.cluster import ClusterWorld
 from tests.support.sim.shapes import Shape
 
 EXTRA_NODE = NodeId(4)
@@ -69,7 +69,7 @@ class ChangingWorld(ClusterWorld):
         self.hosted.append(drive)
         process = self.processes.get(node)
         if process is not None and not process.died.is_set():
-            process.own = process.own | {drive_id: LocalDriveProxy(drive, process.died)}
+            process.add_drive(drive)
         return drive
 
     def discard(self, drive):
@@ -79,9 +79,7 @@ class ChangingWorld(ClusterWorld):
         self.oracle.forget(drive)
         process = self.processes.get(self.node_of(drive))
         if process is not None:
-            process.own = {
-                i: drive_proxy for i, drive_proxy in process.own.items() if i != drive.drive_id
-            }
+            process.remove_drive(drive)
 
     def follow(self):
         """Updates the list of drives, and returns the newest layout."""

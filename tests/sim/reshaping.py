@@ -40,7 +40,7 @@ from tests.sim.tolerance_oracle import measure_tolerance
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.objects.local_store import read_all
 from tests.support.sim.checkers import ViolationError
-from tests.support.sim.cluster import CLUSTER, LocalDriveProxy, Process
+from tests.support.sim.cluster import CLUSTER, Process
 from tests.support.sim.content import content, put_request
 from tests.support.sim.mutants import replaced
 from tests.support.sim.network import LinkSettings, SimNetwork
@@ -111,7 +111,7 @@ class ReshapingWorld:
         self.hosted.append(drive)
         self._hosts[drive.drive_id] = node
         if (process := self.processes.get(node)) is not None:
-            process.own = process.own | {drive.drive_id: LocalDriveProxy(drive, process.died)}
+            process.add_drive(drive)
         return drive.drive_id
 
     def node_of(self, drive):

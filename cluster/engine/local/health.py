@@ -65,6 +65,7 @@ class DriveHealth:
         self.state = DriveState.ACTIVE
         self.reason = ""
         self.out_of_service = trio.Event()  # `state` and `reason` say why
+        self.on_change: Callable[[], None] = lambda: None  # of the state, or any new error
         self._damaged = 0
         self._damage_reported_at = -math.inf
 
@@ -76,6 +77,7 @@ class DriveHealth:
         """Sets the state and its reason, without emitting an event."""
         self.state = state
         self.reason = reason
+        self.on_change()
 
     def take_out(self, state: DriveState, reason: str) -> None:
         """Takes the drive out of service. It acknowledges nothing afterwards, and all waiting callers get an error."""
@@ -112,6 +114,7 @@ class DriveHealth:
         once, however often it is met. An error without a place always counts.
         """
         self.errors.add(self._root, kind, place, error)
+        self.on_change()
 
     def set_fullness(
         self, state: DriveState, *, lacks_inodes: bool = False, index: Path | None = None

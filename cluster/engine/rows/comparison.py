@@ -265,6 +265,7 @@ class RowComparison:
         undecided = self._rows.undecided
         if stored.row not in undecided and self._is_still_undecided(stored.row, stored.ballot):
             undecided.add(stored.row, stored.ballot, trio.current_time())
+            self._rows.on_activity()
 
     def _is_still_undecided(self, key: RowKey, ballot: Ballot) -> bool:
         """Returns whether a stored row is still undecided at `ballot`, taking cached changes into account."""

@@ -68,17 +68,20 @@ class RegisterRows:
         clock: DriveClock,
         grace_ms: int,
         on_write: Callable[[RowKey], None],
+        on_activity: Callable[[], None],
     ) -> None:
         """`on_write` is called for each row that is written, before any read can observe the change.
 
         `last_body` is the highest rowid that the body table has used, and `has_changes` says whether the stored outbox
-        has rows. Garbage is kept for `grace_ms`.
+        has rows. Garbage is kept for `grace_ms`. `on_activity` is called when the node's background tasks may have new
+        work, which is after each commit and for each missing row.
         """
         self._acceptor = acceptor
         self._commits = commits
         self._reads = reads
         self.clock = clock
         self._on_write = on_write
+        self.on_activity = on_activity
         self.cache = RowCache(cache_bytes)
         self._waiting: dict[RowKey, list[tuple[Callable[[Row], None], ReplyTo]]] = {}
         self._not_kept: set[RowKey] = set()  # rows being read that are to be evicted after use
@@ -86,7 +89,7 @@ class RegisterRows:
         self.ceiling_seq = 0  # the batch that makes the acceptor's ceiling durable
         self.on_bad_body: Callable[[], None] = lambda: None
         self.on_corrupt: Callable[[], None] = lambda: None  # any row has failed its checksum
-        self.missing = KnownMissingRows()
+        self.missing = KnownMissingRows(on_activity)
         self.undecided = UndecidedRows()
         self.outbox = Outbox(acceptor, commits, reads, is_empty=not has_changes)
         self.hints = HintedHandoff(commits, reads)
@@ -109,8 +112,12 @@ class RegisterRows:
             on_deleted=self.on_deleted,
             read_body=self.bodies.read,
         )
-        commits.on_durable = self._trim
+        commits.on_durable = self._on_committed
         reads.set_head_receiver(self._on_read)
+
+    def _on_committed(self) -> None:
+        self._trim()
+        self.on_activity()
 
     # -- reading
 

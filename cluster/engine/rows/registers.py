@@ -78,6 +78,7 @@ class Registers:
         grace_ms: int,
         on_layout: Callable[[], None],
         on_write: Callable[[RowKey], None],
+        on_activity: Callable[[], None],
         losses: Callable[[], Losses],
     ) -> None:
         """Assembles the parts that handle the messages. See RegisterRows for most of the arguments.
@@ -98,6 +99,7 @@ class Registers:
             clock=self.clock,
             grace_ms=grace_ms,
             on_write=on_write,
+            on_activity=on_activity,
         )
         self._cache = self.rows.cache
         # These messages are the hot path, so they are dispatched with as few Python calls as possible.

@@ -38,6 +38,7 @@ class DeliveredHints(msgspec.Struct, frozen=True):
 
     lacked: int = 0
     dropped: int = 0  # the drive already has these rows
+    found_none: bool = False  # every peer has answered that it has no hint at all for the drive
 
 
 async def fill_missing_rows(copier: Copier, drive: Drive) -> FilledRows:
@@ -72,9 +73,10 @@ async def deliver_hints(
     dropped = 0
     start, _ = span_of(copier.key_space)
     peer_cursors = [(peer, cursors.get(peer.drive_id, start)) for peer in peers]
-    for peer, page in zip(
-        peers, await list_hints(copier, drive.drive_id, peer_cursors), strict=True
-    ):
+    pages = await list_hints(copier, drive.drive_id, peer_cursors)
+    are_first_pages = all(after == start for _, after in peer_cursors)
+    found_none = are_first_pages and all(_is_empty_and_last(page) for page in pages)
+    for peer, page in zip(peers, pages, strict=True):
         if page is None:
             continue
         held = await held_by(copier, drive, page.rows, epoch)
@@ -85,7 +87,11 @@ async def deliver_hints(
             if isinstance(await copier.ask(peer, drop), Done):
                 dropped += len(drop.rows)
         cursors[peer.drive_id] = page.next or start
-    return DeliveredHints(lacked, dropped)
+    return DeliveredHints(lacked, dropped, found_none)
+
+
+def _is_empty_and_last(page: RowPage | None) -> bool:
+    return page is not None and not page.rows and page.next is None
 
 
 async def list_hints(

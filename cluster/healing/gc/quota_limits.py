@@ -105,6 +105,7 @@ class QuotaLimits:
         self._context = context
         self._paused_until = 0.0
         self._has_removed = False
+        self.has_waiting = False  # the last search has found garbage to which limits may apply
 
     async def apply(self, drives: Collection[HostedDrive]) -> bool:
         """Removes the garbage that exceeds a limit, and returns whether there was any.
@@ -115,6 +116,7 @@ class QuotaLimits:
             return self._has_removed
         self._has_removed = False
         waiting = await _find_waiting(drives)
+        self.has_waiting = bool(waiting)
         if waiting:
             # Without a quorum, the garbage keeps its grace period until the next call.
             with suppress(ClusterError):

@@ -9,16 +9,16 @@ The check of a reference to a shared body is run by the node that has it. If the
 its referrer, and then the body unless that has other referrers.
 """
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
 import trio
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DataId, DriveId, RowKey, data_id_hlc
 from cluster.base.runtime import Runtime
-from cluster.base.supervision import keep_all_running
 from cluster.drives.throttle import Priority, Throttle
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.engine.index.rows import CheckKind
@@ -56,23 +56,11 @@ class ReferenceCheckWorker:
         self._throttle = throttle
 
     async def run(self, quota_limits: QuotaLimits) -> None:
-        """Runs until cancelled. After each round of checks, it applies the limits to the garbage of the drives."""
+        """Runs until cancelled. Each round makes the due checks, and applies the limits to the garbage of the drives.
 
-        async def check_and_limit() -> bool:
-            has_more_checks = await self.check()
-            has_removed_garbage = await quota_limits.apply(self._own().values())
-            return has_removed_garbage or has_more_checks
-
-        await keep_all_running(
-            {
-                "check references": partial(self._every_period, check_and_limit),
-                "release shared bodies": partial(self._every_period, self.release),
-            },
-            self._runtime.emit,
-        )
-
-    async def _every_period(self, work: Callable[[], Awaitable[bool]]) -> None:
-        """Calls `work` about every `reference_seconds`, or as soon as the throttle allows while it returns True."""
+        Rounds follow each other about every `reference_seconds`, or as soon as the throttle allows while there is more.
+        """
+        watch = ActivityWatch(self._throttle.switch.activity)
         period = self._settings.reference_seconds
         has_more = False
         spent = 0.0
@@ -82,8 +70,16 @@ class ReferenceCheckWorker:
             delay = self._throttle.delay(Priority.REBALANCE, spent)
             await trio.sleep(max(_PAUSE_SECONDS if has_more else jittered_period, delay))
             begun = trio.current_time()
-            has_more = await work()
+            has_more = await self.check()
+            has_more |= await self.release()
+            has_more |= await quota_limits.apply(self._own().values())
             spent = trio.current_time() - begun
+            if not (has_more or quota_limits.has_waiting or self._may_be_due_soon()):
+                await watch.rest()
+
+    def _may_be_due_soon(self) -> bool:
+        queues = (drive.reference_checks for drive in self._own().values())
+        return any(queue is not None and queue.may_be_due_soon for queue in queues)
 
     # -- checks of this node's drives
 

@@ -156,7 +156,7 @@ class LayoutChanger:
     A change of the system set takes two proposals. The first switches to the new drives when they have the rows, and
     the second releases the previous drives.
 
-    `step` must be called after every change of the layout, and periodically.
+    `step` must be called after every change of the layout, and periodically while it `has_work`.
     """
 
     def __init__(
@@ -183,6 +183,13 @@ class LayoutChanger:
     def copied_pages(self) -> int:
         """The number of pages of rows that have been copied for the changes in progress."""
         return sum(progress.pages for progress in self._progress.values())
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `step` may have anything to do before the layout changes."""
+        layout = self._agreement.current
+        is_system_set_moving = layout.system_next or layout.system_previous
+        return bool(is_system_set_moving or self._progress or row_copies_of(layout, self._me))
 
     async def step(self) -> None:
         """Advances every change for which this node is responsible. What fails is left to the next call."""

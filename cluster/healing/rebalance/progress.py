@@ -14,6 +14,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
+from cluster.base.activity import Activity, ActivityWatch
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
@@ -171,8 +172,15 @@ class _Rate:
 class MoveRecorder:
     """Keeps the document up to date while `run` is running and this node's rebalancer is the one that acts."""
 
-    def __init__(self, rebalancer: Rebalancer, registers: RegisterClient, runtime: Runtime) -> None:
+    def __init__(
+        self,
+        rebalancer: Rebalancer,
+        registers: RegisterClient,
+        activity: Activity,
+        runtime: Runtime,
+    ) -> None:
         self._rebalancer = rebalancer
+        self._activity = activity
         self._registers = registers
         self._runtime = runtime
         self._document = progress_document(registers)
@@ -182,15 +190,17 @@ class MoveRecorder:
 
     async def run(self) -> None:
         """Runs until cancelled."""
+        watch = ActivityWatch(self._activity)
         while True:
             await trio.sleep(_PERIOD_SECONDS)
-            if not self._rebalancer.is_acting:
-                self._last = None
-                self._moving = _Rate()
-                self._recoding = _Rate()
-                continue
             with suppress(ClusterError):  # no quorum: the next round tries again
-                await self._record()
+                if self._rebalancer.is_acting:
+                    await self._record()
+                else:
+                    self._last = None
+                    self._moving = _Rate()
+                    self._recoding = _Rate()
+                await watch.rest()
 
     async def _record(self) -> None:
         """Measures the moves and the recoding, and writes the document if it has changed. Raises ClusterError."""

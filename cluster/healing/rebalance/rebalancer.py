@@ -17,6 +17,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
@@ -38,6 +39,7 @@ from cluster.healing.rebalance.next_steps import (
     plan_wave,
 )
 from cluster.healing.rebalance.removal import find_shortage, would_shrink
+from cluster.healing.rebalance.system_spreading import SystemSetSpreader
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
 from cluster.layout.members import DriveEntry
@@ -111,6 +113,10 @@ class _NewDrives:
         """Returns whether the last call of `hold` still applies."""
         return bool(self._refs) and self._held == (self._refs, layout.drives)
 
+    def is_waiting(self, layout: Layout) -> bool:
+        """Returns whether there are drives that will be listed without an operator."""
+        return bool(self._refs) and not self.is_held(layout)
+
 
 class Rebalancer:
     """Makes the automatic changes of the layout, while `run` is running and this node is the first that is reachable.
@@ -153,16 +159,20 @@ class Rebalancer:
         self._planned_for: _PlanInputs | None = None
         self._code = CodeChanger(self._ask_drives, runtime, settings)
 
-    async def run(self) -> None:
-        """Runs until cancelled."""
+    async def run(self, spreader: SystemSetSpreader) -> None:
+        """Runs until cancelled. Each check ends with a step of the `spreader`."""
+        watch = ActivityWatch(self._switch.activity)
         while True:
             layout = self._agreement.current
+            is_waiting = True
             # Without a quorum, or after another change, the next check tries again.
             with suppress(ClusterError):
-                await self._step(layout)
-            with trio.move_on_after(_CHECK_SECONDS) as self._idle:
-                if self._agreement.current is layout:
-                    await self._agreement.wait_changed()
+                is_waiting = await self._step(layout)
+            is_spreader_waiting = await spreader.step()
+            with trio.CancelScope() as self._idle:
+                if not is_waiting and not is_spreader_waiting:
+                    await watch.rest()
+                await self._agreement.wait_for(layout.epoch + 1, _CHECK_SECONDS)
             # The requests that an epoch has interrupted can finish meanwhile.
             await trio.sleep(_CHECK_SECONDS / 10)
 
@@ -220,11 +230,11 @@ class Rebalancer:
             self._registers, as_checked(inventory.with_new_drives(), change)
         )
 
-    async def _step(self, layout: Layout) -> None:
+    async def _step(self, layout: Layout) -> bool:
         """Tries each kind of change in the order of urgency, and stops when the layout has changed.
 
         Each decision is therefore based on the current layout. Every node tracks the absences, so that it can take
-        over.
+        over. Returns whether another check is needed even if nothing happens in a steady cluster.
         """
         states = {ref.drive: self._drives.drive(ref).state for ref in self.known_drives()}
         down = {drive for drive, state in states.items() if state not in ANSWERING}
@@ -234,9 +244,10 @@ class Rebalancer:
         if not self.is_acting:
             self._planned_for = None
             self._refusal = None
-            return
+            return False
         replaced = find_replaced(layout, self._list_absent(layout), down)
         dead = find_dead(layout, absences, self._drives.find_dropped(), replaced)
+        was_refused = False
         for act in (
             partial(self._end_handovers, layout, states, dead),
             partial(self._end_resizes, layout, states, dead),
@@ -247,10 +258,13 @@ class Rebalancer:
             partial(self._begin_moves, layout, states, dead),
             partial(self._change_code, layout, states),
         ):
-            with suppress(ConfigError):  # a step that is refused must not hold up the others
+            try:
                 await act()
+            except ConfigError:  # a step that is refused must not hold up the others
+                was_refused = True
             if self._agreement.current is not layout:
-                return
+                return True
+        return was_refused or self._new_drives.is_waiting(layout)
 
     def _list_absent(self, layout: Layout) -> list[NodeId]:
         """Returns the members that are not reachable."""
@@ -281,6 +295,7 @@ class Rebalancer:
         optional_entries = [entry for entry in entries if entry.ref in optional]
         if await self._needs_consent(layout, inventory, optional_entries):
             self._new_drives.hold(layout)
+            self._switch.activity.note()  # so that the refusal is published
             optional = set()
         added = urgent | optional
         await self._list(

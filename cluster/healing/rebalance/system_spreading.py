@@ -25,14 +25,13 @@ from cluster.topology.changes.system_set import begin_system_change
 from cluster.topology.layout_drives import LayoutDrives
 from cluster.topology.system_size import find_system_size
 
-_CHECK_SECONDS = 2.0  # between two checks of the layout
 # The number of tries while a new layout propagates, and the delay between them.
 _ADOPTION_TRIES = 20
 _ADOPTION_SECONDS = 0.1
 
 
 class SystemSetSpreader:
-    """Spreads the system set while `run` is running."""
+    """Spreads the system set. The rebalancer's task calls `step`."""
 
     def __init__(
         self,
@@ -49,32 +48,35 @@ class SystemSetSpreader:
         self._layout_drives = layout_drives
         self._is_routable = is_routable
         self._settings = settings
+        # The members and drives as of the last step, and the Trio time since which they have been the same.
+        self._shape: object = None
+        self._unchanged_since = 0.0
 
-    async def run(self) -> None:
-        """Runs until cancelled. Acts only once members and drives stop changing, since nodes often join together.
+    async def step(self) -> bool:
+        """Spreads the system set once members and drives stop changing, since nodes often join together.
 
-        A forced system set tolerates no failure at all, so it is replaced at once.
+        A forced system set tolerates no failure at all, so it waits only for the next step. Returns whether another
+        step is needed even if nothing changes.
         """
-        last_seen = None
-        unchanged_since = 0.0
-        while True:
-            await trio.sleep(_CHECK_SECONDS)
-            layout = self._agreement.current
-            # A move makes new epochs for hours, so only the list of drives counts.
-            shape = (
-                (layout.members, usable_drives(layout))
-                if layout.drives
-                else (layout, self._layout_drives.free_drives())
-            )
-            if shape != last_seen:
-                last_seen = shape
-                unchanged_since = trio.current_time()
-            if len(layout.nodes) == 1 and layout.recovery is None and layout.system_set != SYSTEM:
-                continue  # a single node has no other machine to spread to
-            is_quiet = trio.current_time() - unchanged_since >= self._settings.grow_after_seconds
-            if is_quiet or (layout.system_forced and layout.drives):
-                with suppress(ClusterError):  # no quorum: the next check tries again
-                    await self._spread_system_set()
+        layout = self._agreement.current
+        # A move makes new epochs for hours, so only the list of drives counts.
+        shape = (
+            (layout.members, usable_drives(layout))
+            if layout.drives
+            else (layout, self._layout_drives.free_drives())
+        )
+        if shape != self._shape:
+            self._shape = shape
+            self._unchanged_since = trio.current_time()
+            return True
+        if len(layout.nodes) == 1 and layout.recovery is None and layout.system_set != SYSTEM:
+            return False  # a single node has no other machine to spread to
+        is_quiet = trio.current_time() - self._unchanged_since >= self._settings.grow_after_seconds
+        if is_quiet or (layout.system_forced and layout.drives):
+            with suppress(ClusterError):  # no quorum: the next step tries again
+                await self._spread_system_set()
+                return not is_quiet
+        return True
 
     async def is_fresh(self, ref: DriveRef) -> bool:
         """Returns whether an unused drive responds and holds no rows. Old rows could resurrect deleted data."""

@@ -19,6 +19,7 @@ import msgspec
 import trio
 import xxhash
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import StorageFullError
 from cluster.base.ids import DriveId, RowKey
 from cluster.base.requesters import BACKGROUND, on_behalf_of
@@ -108,6 +109,7 @@ class Recoder:
     async def run(self, wait_for_layout: Callable[[], Awaitable[None]]) -> None:
         """Runs until cancelled. A round starts early if the layout changes, or if the awaited rows are all done."""
         pacing = RoundPacing(self._settings.repair_seconds)
+        watch = ActivityWatch(self._switch.activity)
         while True:
             begun = trio.current_time()
             before = self.count.bodies
@@ -115,10 +117,17 @@ class Recoder:
             await self.recode_all()
             is_idle = self.count.bodies == before
             delay = pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
+            if self._is_all_recoded():
+                await watch.rest()
             with trio.move_on_after(delay):
                 while self._context.layout() is layout and not await self._are_awaited_rows_done():
                     with trio.move_on_after(pacing.period_seconds):
                         await wait_for_layout()
+
+    def _is_all_recoded(self) -> bool:
+        """Returns whether none of this node's drives in service has an outdated body."""
+        views = (drive.outdated_rows for drive in self._own().values())
+        return all(rows is None or rows.is_recoded for rows in views)
 
     async def _are_awaited_rows_done(self) -> bool:
         """Forgets the awaited rows that are no longer outdated, and returns whether that has removed the last one.

@@ -17,6 +17,7 @@ import attrs
 import msgspec
 import trio
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ClusterError, StaleBucketError
 from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, RowKey
 from cluster.base.path_sizes import SMALL_WORK
@@ -291,6 +292,7 @@ class ShardRepair:
         self._queued_this_round: set[DataId] = set()
         # The bodies of `count.unrepairable` that this round has met in a queue.
         self._unrepairable_seen: set[DataId] = set()
+        self._may_have_work = True  # False if the last round has found all queues empty
         self.count = RepairCount()
 
     async def run(
@@ -301,6 +303,7 @@ class ShardRepair:
         `after_round` is called with the queued bodies to which no record refers yet.
         """
         pacing = RoundPacing(self._settings.repair_seconds)
+        watch = ActivityWatch(self._switch.activity)
         while True:
             begun = trio.current_time()
             before = (self.count.shards, self.count.dropped)
@@ -314,8 +317,12 @@ class ShardRepair:
             seconds = trio.current_time() - begun if self._queued_this_round else 0.0
             delay = pacing.delay_after(seconds, is_idle=is_idle)
             delay *= 1 + self._runtime.rng.random() / 2  # so that the nodes do not run in step
-            with trio.move_on_after(delay):
-                await wait_for_layout()
+            layout = self._layout()
+            if not self._may_have_work:
+                await watch.rest()
+            if self._layout() is layout:
+                with trio.move_on_after(delay):
+                    await wait_for_layout()
 
     async def repair_all(self) -> None:
         """Processes the repair queues of this node's drives once.
@@ -325,11 +332,13 @@ class ShardRepair:
         """
         unrepairable_before = set(self.count.unrepairable)
         self._unrepairable_seen = set()
+        self._may_have_work = False
         try:
             await self._repair_weakest_first()
         except ClusterError:
             # There is no quorum now, and the next round tries again. Nothing is forgotten, because the unread pages may
             # hold any body.
+            self._may_have_work = True
             return
         for data_id in unrepairable_before - self._unrepairable_seen:
             self.count.unrepairable.pop(data_id, None)
@@ -351,9 +360,11 @@ class ShardRepair:
         while after is not None:
             await self._switch.wait_running()
             is_first_page = after == NO_DATA_ID
-            bodies, after, _ = await read_repair_queues(
+            bodies, after, has_read_all = await read_repair_queues(
                 copier, self._context.drives_of, self._own_drives(), after
             )
+            if bodies or not has_read_all:
+                self._may_have_work = True
             if not bodies:
                 continue
             self._unrepairable_seen.update(

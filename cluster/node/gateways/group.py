@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from cluster.base.estimates import Patience
 from cluster.base.ids import NodeId
+from cluster.base.wakeups import Wakeup
 from cluster.node.gateways.messages import GatewayReport, NodeState
 from cluster.node.queries import EncodedQuery, ProcessQuery
 from cluster.objects.write_monitor import merge_left_out
@@ -54,6 +55,7 @@ class GatewayGroup:
         self._describe = describe
         self._on_heard = on_heard
         self._gateways: list[_Gateway] = []
+        self._started = Wakeup()
         self._woken = trio.Event()
         self.serving: dict[int, SendQuery] = {}  # the gateways that answer queries, by number
         self._recent: deque[tuple[float, ProcessQuery[Any]]] = deque(maxlen=_RECENT_QUERIES)
@@ -85,6 +87,7 @@ class GatewayGroup:
                     await woken.wait()
 
         self._gateways.append(gateway)
+        self._started.set()
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(beat)
@@ -102,6 +105,11 @@ class GatewayGroup:
         woken = self._woken
         self._woken = trio.Event()
         woken.set()
+
+    async def wait_running(self) -> None:
+        """Waits until at least one gateway is running. It is not a checkpoint if one is already."""
+        while not self._gateways:
+            await self._started.wait()
 
     def count_waiting(self) -> float:
         """Returns the average number of waiting requests in the latest reports of the running gateways."""

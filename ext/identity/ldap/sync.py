@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from cluster.access.records import LDAP_GRANTS, LdapGrant, LdapGrants, LdapGroup, LdapPerson, User
 from cluster.access.registries import EntryKind
 from cluster.admin.api.ldap import LdapSyncResult
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ClusterError, ConfigError, NotFoundError, UnavailableError
 from cluster.base.meters import CounterMeter, GaugeMeter
 from cluster.base.supervision import Emit
@@ -86,8 +87,12 @@ class Synchronizer:
 
     async def run(self, node: Node, _: Emit) -> None:
         """Synchronizes whenever that is due."""
-        pause: float = _POLL_SECONDS
+        watch = ActivityWatch(node.core.activity)
+        pause: float | None = _POLL_SECONDS
         while True:
+            if pause is None:
+                await watch.rest()
+                pause = _POLL_SECONDS
             with trio.move_on_after(pause):
                 await self._woken.wait()
             self._woken = trio.Event()
@@ -96,12 +101,12 @@ class Synchronizer:
             with suppress(UnavailableError, ConfigError, NotFoundError):
                 pause = await self._sync_if_due(node)
 
-    async def _sync_if_due(self, node: Node) -> float:
-        """Returns the seconds to wait."""
+    async def _sync_if_due(self, node: Node) -> float | None:
+        """Returns the seconds to wait, or None if the store has no directory."""
         if (access := await find_access(node.core)) is None:
             _FAILING.series.clear()
             _SYNCED.series.clear()
-            return _POLL_SECONDS
+            return None
         interval = access.settings.sync_seconds
         now = node.core.runtime.wall_ms()
 

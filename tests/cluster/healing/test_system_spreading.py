@@ -39,9 +39,10 @@ async def add_drives(world, nursery, *numbers):
 async def test_no_set_forms_by_itself(autojump_clock):
     async with growing() as (world, driver, nursery):
         assert world.layout.auto_grow  # the field is reserved, and has no effect
-        nursery.start_soon(driver.run)
         await add_drives(world, nursery, 10, 11, 12)
-        await trio.sleep(120)
+        for _ in range(60):
+            await driver.step()
+            await trio.sleep(2)
         assert len(world.layout.partitions) == 1
 
 

@@ -287,8 +287,7 @@ async def test_a_hung_drive_blocks_nothing_and_gets_the_layout_when_it_returns(a
         assert (agreement.current.epoch, w.drives[0].layout.epoch) == (2, 1)
         w.drives[0].crash()  # what was asked of it may be lost
         w.drives[0].faults.commit_seconds = 0.002
-        with trio.move_on_after(10):
-            await agreement.update_copies()
+        await agreement.refresh_copies()
         assert w.drives[0].layout.epoch == 2
         assert w.drives[0].layout.data == agreement.encoded
 

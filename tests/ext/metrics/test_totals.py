@@ -83,6 +83,17 @@ def test_the_history_has_the_rate_of_each_step_for_a_day(step, count):
     assert rates == pytest.approx([3] * count)
 
 
+@pytest.mark.parametrize("step", [2, 60])
+def test_a_time_without_readings_gets_none_of_the_traffic_around_it(step):
+    history = TrafficHistory(0)
+    for now in range(2, 92, 2):
+        history.add(now, readings_after(now))
+    history.add_quiet(7200)
+    history.add(7202, readings_after(100))
+    requests = [one[0] for one in history.steps(7200 + step, step, 7080 // step)]
+    assert requests == pytest.approx([10] + [0] * (len(requests) - 1))
+
+
 def test_the_history_begins_when_the_node_starts():
     history = TrafficHistory(1000)
     history.add(1005, readings_after(10))

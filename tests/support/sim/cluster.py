@@ -55,12 +55,23 @@ class Process:
             Random(world.rng.getrandbits(64)), offset_ms=world.rng.randint(-2000, 2000),
             drift=world.rng.choice([0, 0, 0.01, -0.01]), calendar=world.calendar,
         )  # fmt: skip
-        self.own = {d.drive_id: LocalDriveProxy(d, self.died) for d in self.find_drives()}
+        self.own = {}
         self.core = Core(
             node, world.layout, own=lambda: self.own, transport=self.make_transport(), runtime=self.runtime,
             nursery=nursery, settings=world.settings,
         )  # fmt: skip
         self.store, self.peers = self.core.store, self.core.peers
+        for drive in self.find_drives():
+            self.add_drive(drive)
+
+    def add_drive(self, drive: MemoryDrive) -> None:
+        self.own = self.own | {drive.drive_id: LocalDriveProxy(drive, self.died)}
+        drive.on_activity = self.core.activity.note
+        self.core.activity.note()
+
+    def remove_drive(self, drive: MemoryDrive) -> None:
+        self.own = {other: proxy for other, proxy in self.own.items() if other != drive.drive_id}
+        self.core.activity.note()
 
     def find_drives(self):
         return [drive for drive in self.world.hosted if self.world.node_of(drive) == self.node]

@@ -148,6 +148,8 @@ class Incarnation:
             ),
         )  # fmt: skip
         self.store = self.core.store
+        for drive in world.drives_on(node):
+            drive.on_activity = self.core.activity.note
 
     async def open_stream(self, peer, traffic=Traffic.CALLS, size=0):
         """Opens a stream to a peer. Raises PeerDownError if this process has crashed."""

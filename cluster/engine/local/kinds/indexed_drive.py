@@ -94,6 +94,7 @@ class IndexedDrive(ABC):
         threads.running.drive = opening.drive.hex()[:8]
         errors = opening.errors or ErrorCounter(opening.drive, runtime)
         self.health = DriveHealth(opening.drive, storage.root, runtime.emit, errors)
+        self.health.on_change = settings.background.activity.note
         self._unreferenced: Collection[DataId] = ()
         self.write_error = ""  # the first commit error, even if it came after leaving service
         self.state_directory = ""  # see DriveStatus
@@ -163,6 +164,7 @@ class IndexedDrive(ABC):
             grace_ms=settings.read_grace_ms,
             on_layout=self._apply_layout,
             on_write=settings.on_write,
+            on_activity=settings.background.activity.note,
             losses=self._find_losses,
         )
         self._apply_layout()

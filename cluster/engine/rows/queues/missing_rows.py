@@ -17,7 +17,8 @@ MISSING_ROWS_KEPT = 10_000
 class KnownMissingRows:
     """A FIFO queue of missing rows, each with its chosen ballot, or None if the row is corrupt."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_added: Callable[[], None]) -> None:
+        self._on_added = on_added
         self._rows: dict[RowKey, Ballot | None] = {}
 
     def __len__(self) -> int:
@@ -32,6 +33,7 @@ class KnownMissingRows:
                 self._rows[row] = ballot
         elif len(self._rows) < MISSING_ROWS_KEPT:
             self._rows[row] = ballot
+            self._on_added()
 
     def drop_up_to(self, row: RowKey, ballot: Ballot) -> None:
         """Removes a row for which the drive now has an intact state at `ballot`, unless it misses a newer one."""

@@ -14,6 +14,7 @@ from contextlib import suppress
 
 import msgspec
 
+from cluster.base.activity import LONGEST_REST_SECONDS
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import DataId, RowKey, UploadId, data_id_hlc
 from cluster.drives.drive import DriveError
@@ -44,6 +45,9 @@ _NEVER_MS = 1 << 62
 RECHECK_MS = 30 * 24 * 3_600_000
 _CHOICE_MS = 2_000  # an accepted state is usually chosen within this time
 _UNDECIDED_MS = 120_000  # a check that could not be decided is due again within this time
+_SOON_MS = int(
+    2 * 1000 * LONGEST_REST_SECONDS
+)  # a later check is not delayed if the node rests once
 _UNNAMED_KEPT = 10_000
 _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
 _encoder = msgspec.msgpack.Encoder()
@@ -74,6 +78,7 @@ class ReferenceChecks:
         self._clock = clock
         self._grace_ms = grace_ms
         self._no_checks = {kind: KnownEmpty(commits) for kind in CheckKind}
+        self._due_soon = set(CheckKind)  # the kinds for which the last read has not ruled that out
         self._unnamed: set[DataId] = set()  # bodies whose last verdict was UNNAMED
 
     # -- shared checks: written with the registers' changes
@@ -184,19 +189,28 @@ class ReferenceChecks:
 
     # -- due checks, and their results
 
+    @property
+    def may_be_due_soon(self) -> bool:
+        """Whether a check may fall due while the node rests, as of the last calls of `due`."""
+        return bool(self._due_soon)
+
     async def due(self, kind: CheckKind) -> list[DueCheck]:
         """Returns a page of the checks that are due, oldest first. Raises DriveError."""
         if self._no_checks[kind].is_known:
             return []
         now = self._clock.now_ms()
         end_read = self._no_checks[kind].begin_read()
-        rows, any_check = await self._reads.run_scan(
+        self._due_soon.add(kind)
+        rows, any_soon, any_check = await self._reads.run_scan(
             lambda index: (
                 index.due_checks(int(kind), now, CHECKS_AT_A_TIME),
+                index.due_checks(int(kind), now + _SOON_MS, 1),
                 index.due_checks(int(kind), _NEVER_MS, 1),
             )
         )
         end_read(not any_check)
+        if not any_soon:
+            self._due_soon.discard(kind)
         return [DueCheck(self._decode_check(row), row) for row in rows]
 
     async def has_undecided(self) -> bool:

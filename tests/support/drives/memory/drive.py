@@ -106,6 +106,7 @@ class MemoryDrive:
         self._forgiven: Collection[DataId] = ()
         self._limits, self._grace_ms, self._cache_bytes = limits, grace_ms, cache_bytes
         self._on_write = on_write
+        self.on_activity: Callable[[], None] = lambda: None  # the process that hosts it sets this
         self.disk = DiskImage()
         self.faults = Faults()
         self.rows_scanned = 0  # for listings, while `row_seconds` is set
@@ -145,6 +146,7 @@ class MemoryDrive:
             grace_ms=self._grace_ms,
             on_layout=self._apply_layout,
             on_write=self._on_write,
+            on_activity=lambda: self.on_activity(),  # noqa: PLW0108 - it is replaced later
             losses=lambda: self.disk.index.losses,
         )
         self._apply_layout()
@@ -160,6 +162,10 @@ class MemoryDrive:
         if self.faults.out_of_space:
             return DriveState.OUT_OF_SPACE
         return DriveState.READONLY if self.faults.full else DriveState.ACTIVE
+
+    def _set_state(self, state: DriveState, reason: str) -> None:
+        self._state, self.reason = state, reason
+        self.on_activity()
 
     # -- the disk
 
@@ -192,7 +198,7 @@ class MemoryDrive:
 
     def _commit_failed(self, start: int, reason: str) -> None:
         if start == self._starts and self._state is not DriveState.MISSING:
-            self._state, self.reason = DriveState.FAULTY, reason
+            self._set_state(DriveState.FAULTY, reason)
             self._reads.fail(reason)
 
     def _begin_reads(self, start: int, reads: list[Read], deliver: Deliver) -> None:
@@ -263,7 +269,7 @@ class MemoryDrive:
         acknowledged, failed = self._commits.durable, self._failed_batch
         if failed is not None and self._runtime.rng.random() < 0.5:
             self.disk.index.apply(failed)
-        self._state, self.reason = DriveState.ACTIVE, ""
+        self._set_state(DriveState.ACTIVE, "")
         self._restart()
         found = self._commits.durable
         self._rollback = self._rollback or describe_rollback(acknowledged=acknowledged, found=found)
@@ -273,13 +279,13 @@ class MemoryDrive:
     def vanish(self) -> None:
         """Removes the drive with all its data."""
         self.disk = DiskImage()
-        self._state, self.reason = DriveState.MISSING, "gone"
+        self._set_state(DriveState.MISSING, "gone")
         self._restart()
 
     def _apply_layout(self) -> None:
         """Adopts the position and the vote that a new layout gives the drive."""
         voting = self._acceptor.holdings.votes
-        self._state, self.reason = state_by_vote(self._state, self.reason, voting=voting)
+        self._set_state(*state_by_vote(self._state, self.reason, voting=voting))
 
     # -- registers
 
