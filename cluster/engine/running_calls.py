@@ -71,7 +71,7 @@ class RunningCalls:
         self.drive = ""  # the label of DRIVE_CALL_SECONDS; calls are not timed without one
         self._numbers = itertools.count()
         self._calls: dict[int, tuple[str, float]] = {}  # changed by threads: iterate over a copy
-        self._ages: dict[int, float] = {}  # seconds since `oldest` first found each call
+        self._ages: dict[int, float] = {}  # in seconds, at the last call of `oldest`
         self._polled_at = 0.0
 
     def begin(self, what: str) -> int:
@@ -93,16 +93,22 @@ class RunningCalls:
         """The number of calls in progress."""
         return len(self._calls)
 
-    def oldest(self, now: float) -> tuple[float, str]:
+    def oldest(self, now: float, unseen_seconds: float = 0.0) -> tuple[float, str]:
         """Returns the age in seconds and the description of the oldest call in progress.
 
-        The age is measured from the first poll that saw the call.
+        Of the time before the first poll that saw the call, at most `unseen_seconds` count.
         """
         step = min(now - self._polled_at, _MAX_POLL_SECONDS)
         self._polled_at = now
         calls = self._calls.copy()
         ages = self._ages
-        self._ages = {number: ages[number] + step if number in ages else 0.0 for number in calls}
+        self._ages = {}
+        for number, (_, begun) in calls.items():
+            if number in ages:
+                self._ages[number] = ages[number] + step
+            else:
+                seconds = time.perf_counter() - begun  # noqa: TID251 - as above
+                self._ages[number] = min(seconds, unseen_seconds)
         if not calls:
             return 0.0, ""
         oldest = min(calls)

@@ -14,7 +14,7 @@ from cluster.drives.throttle import Priority
 from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
-from cluster.engine.local.kinds.periodic import Job
+from cluster.engine.local.kinds.periodic import Follower, Job
 from cluster.engine.local.kinds.storage import DriveOpening
 from cluster.engine.local.scrubber_interface import ShardCheck
 from cluster.engine.os_errors import ErrorClass, classify_error
@@ -41,11 +41,13 @@ class PostgresDrive(IndexedDrive):
         # Once the session is lost, another node may write. A write to a system register invalidates all cached records.
         self.health.when_out(lambda _: opening.settings.on_write(RowKey(SYSTEM_BUCKET)))
 
+    def _list_followers(self) -> list[Follower]:
+        return [Follower(self._settings.guard_seconds, self.measure)]
+
     def _list_jobs(self) -> list[tuple[float, Job]]:
         settings = self._settings
         return [
             (settings.free_seconds, self.check_location),
-            (settings.guard_seconds, self.measure),
             (settings.collect_seconds, self.sweep),
         ]
 

@@ -78,6 +78,7 @@ class DriveTasks:
         self._throttle = throttle
         self._runtime = runtime
         self._reclaimable = 0  # bytes, at the last measurement
+        self._free_list_bytes: int | None = None  # likewise; None if the index was busy
         self._disk = 0  # see DriveUsage; it is looked up only once
         self._has_free_pages = trio.lowlevel.ParkingLot()
         self._writing = writing
@@ -113,17 +114,18 @@ class DriveTasks:
         else:
             self._health.take_out(state, reason)
 
-    async def follow_commits(self) -> None:
-        """Measures free space and checkpoints the log after commits, during shard writes, and while the drive is full.
+    def must_watch_space(self) -> bool:
+        """Returns whether the free space needs frequent measurements even without commits."""
+        return self._health.state in FULL or bool(self._writing)
 
-        An idle drive is still measured periodically, because other programs may fill the disk.
-        """
-        if self._health.state not in FULL and not self._writing:
-            with trio.move_on_after(self._settings.guard_seconds):
-                await self._commits.wait_beyond(self._followed_batch)
+    async def follow_commits(self) -> None:
+        """Measures the free space, which other programs may take from an idle drive, and checkpoints the log."""
         is_idle = self._followed_batch == self._commits.durable
         self._followed_batch = self._commits.durable
-        await self.measure()
+        if is_idle and self._free_list_bytes is not None:
+            await self._measure_disks()
+        else:
+            await self.measure()
         await self._checkpoint(is_idle=is_idle)
 
     async def measure(self) -> None:
@@ -131,6 +133,12 @@ class DriveTasks:
         free_list_bytes = None
         with suppress(DriveError):  # the index is busy; try again next time
             free_list_bytes = await self._rows.read(lambda index: index.spare_bytes())
+        self._free_list_bytes = free_list_bytes
+        await self._measure_disks()
+
+    async def _measure_disks(self) -> None:
+        """Like `measure`, but takes the size of the index's free list from the last measurement."""
+        free_list_bytes = self._free_list_bytes
         committed = self._space.of_index.logged_bytes - self._commits.pending_body_bytes
         finished = self._space.list_finished(self._writing)
         try:

@@ -45,7 +45,7 @@ from cluster.engine.local.index_damage.recovery import IndexRecovery
 from cluster.engine.local.index_damage.tree_scrub import IndexTrees
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.lifetime import run_drive
-from cluster.engine.local.kinds.periodic import Job
+from cluster.engine.local.kinds.periodic import Follower, Job
 from cluster.engine.local.kinds.storage import DriveOpening
 from cluster.engine.local.medium import is_bad_sector
 from cluster.engine.local.medium_scrub import LocalMedium
@@ -261,15 +261,22 @@ class LocalDrive(IndexedDrive):
         if table in FOUND_BY_SCRUB and self._scrubber:
             self._scrubber.check_rows_again()
 
+    def _list_followers(self) -> list[Follower]:
+        seconds = self._settings.free_seconds
+        followers = [
+            Follower(seconds, self._follow_commits, self.tasks.must_watch_space),
+            Follower(seconds, self.journal.sync),
+        ]
+        if self.directory.external:
+            followers.append(Follower(_NOTE_SECONDS, self._note_index))
+        return followers
+
     def _list_jobs(self) -> list[tuple[float, Job]]:
         seconds = self._settings.free_seconds
-        jobs: list[tuple[float, Job]] = [
+        return [
             (0.0, self._syncs.run),
-            (seconds, self._follow_commits),
-            (seconds, self.journal.sync),
             (0.0, self.journal.rewrite),
             (seconds, self.tasks.follow_discards),
-            (self._settings.guard_seconds, self.check_location),
             (seconds, self._reconcile),
             (seconds, self._recovery.restore),
             (seconds, self._recovery.release),
@@ -277,9 +284,6 @@ class LocalDrive(IndexedDrive):
             (self._settings.collect_seconds, self._remove_former_indexes),
             (self._settings.collect_seconds, self.tasks.reclaim),
         ]
-        if self.directory.external:
-            jobs.append((_NOTE_SECONDS, self._note_index))
-        return jobs
 
     async def _follow_commits(self) -> None:
         """Measures the space and checkpoints the log, and frees space if new rows need that of the journal."""

@@ -6,6 +6,7 @@ from pathlib import Path
 import attrs
 
 from cluster.base.ids import RowKey
+from cluster.base.wakeups import REST_SECONDS
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.engine.local.scrubber_interface import DriveScrubber, ScrubTarget
 from cluster.register.age_rule import Limits
@@ -19,9 +20,9 @@ class DriveSettings:
     read_grace_ms: int = 15 * 60 * 1000  # grace period for superseded data, for reads in flight
     short_grace_ms: int = 60 * 1000  # grace period on a nearly full drive
     flags_seconds: float = 1.0  # interval at which chosen flags are written
-    collect_seconds: float = 5.0  # polling interval for garbage
+    collect_seconds: float = 5.0  # interval of garbage collection while there is work
     collect_batch: int = 64  # garbage bodies removed per commit
-    guard_seconds: float = 10.0  # interval of the checks for a lost directory and hung calls
+    guard_seconds: float = REST_SECONDS  # interval of all checks of a drive at rest
     free_seconds: float = 1.0  # interval of the checks of free space and log size
     hung_seconds: float = 30.0  # a commit or system call counts as hung after this long
     # A drive whose syncs take this long counts as slow (see GroupSync). With 0, every drive does from the start.

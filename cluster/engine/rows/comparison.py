@@ -110,6 +110,7 @@ class RowComparison:
         self._pages = IndexPages(acceptor.control, reads)
         # The value of `undecided.left_out` when the last search for undecided rows began.
         self._left_out_at_search: int | None = None
+        self.is_searching = False  # whether that search has pages left
         self._purged: OrderedDict[RowKey, int] = OrderedDict()  # row -> batch that purged it
         self._purged_bytes = 0
         self._last_other_purge = commits.durable  # no row outside `_purged` was deleted later
@@ -256,6 +257,7 @@ class RowComparison:
         if begins_pass:
             self._left_out_at_search = left_out
         cursors.note(_UNDECIDED_SCAN, following)
+        self.is_searching = following is not None
 
     def _note_undecided(self, stored: RowAt) -> None:
         """Queues a stored row without the chosen flag for a quorum read, unless the row has changed since."""

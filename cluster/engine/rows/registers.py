@@ -176,6 +176,11 @@ class Registers:
             return self._comparison.handle(request, reply)
         return None
 
+    @property
+    def is_searching(self) -> bool:
+        """Whether `sweep` is in the middle of a scan for undecided rows."""
+        return self._comparison.is_searching
+
     async def sweep(self) -> bool:
         """Writes pending chosen flags, deletes some rows of deleted buckets, and scans a page for undecided rows.
 

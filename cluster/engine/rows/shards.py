@@ -57,6 +57,8 @@ class ShardRows:
         self._commits = commits
         self._reads = reads
         self._no_garbage = KnownEmpty(commits)
+        self._no_earlier_garbage = KnownEmpty(commits)  # that is due before `_first_due_ms`
+        self._first_due_ms = 0
         self._removing: set[ShardKey] = set()
         self.on_damage: Callable[[str], None] = lambda _: None  # gets why a shard was unreadable
         self.cleanup = PartitionCleanup(registers, commits, reads)
@@ -222,7 +224,7 @@ class ShardRows:
         if self._registers.is_gc_paused:
             return 0.0 if is_more else None
         until_ms = self._registers.clock.now_ms() + early_ms
-        garbage = [] if self._no_garbage.is_known else await self._find_garbage(until_ms, limit)
+        garbage = await self._find_garbage(until_ms, limit) if self.may_be_due(early_ms) else []
         if garbage:
             shards = [shard for _, _, shards_of_body in garbage for shard in shards_of_body]
             await self._remove(shards, unlink, bodies=[data_id for data_id, _, _ in garbage])
@@ -236,6 +238,19 @@ class ShardRows:
         """Whether there may be garbage that the drive is allowed to remove."""
         is_empty = self._no_garbage.is_known and not self._commits.batch.garbage
         return not (is_empty or self._registers.is_gc_paused)
+
+    def may_be_due(self, within_ms: int) -> bool:
+        """Returns whether garbage that the drive is allowed to remove may become due within this time."""
+        if self._no_garbage.is_known or self._registers.is_gc_paused:
+            return False
+        if not self._no_earlier_garbage.is_known:
+            return True
+        return self._first_due_ms <= self.now_ms() + within_ms
+
+    @property
+    def is_searching(self) -> bool:
+        """Whether a search for unreferenced shards or undecided rows has steps left."""
+        return self._registers.rows.unreferenced.has_work or self._registers.is_searching
 
     async def list_garbage(self, due_within_ms: int, after_ms: int) -> dict[int, list[DataId]]:
         """Returns a page of the garbage bodies that are due after `after_ms`, by their due time. Raises DriveError.
@@ -305,18 +320,21 @@ class ShardRows:
         await self._registers.rows.unreferenced.step()
 
     async def _find_garbage(self, until_ms: int, limit: int) -> list[_DueGarbage]:
-        """Returns up to `limit` garbage bodies that are due by `until_ms`, and notes whether there are none at all."""
+        """Returns up to `limit` garbage bodies that are due by `until_ms`, and notes when the first of all is due."""
 
-        def find(index: IndexReads) -> tuple[list[_DueGarbage], bool]:
+        def find(index: IndexReads) -> tuple[list[_DueGarbage], list[int]]:
             due = [
                 (data_id, due_ms, index.shards_of(data_id))
                 for data_id, due_ms in index.due_garbage(until_ms, limit)
             ]
-            return due, not index.due_garbage(sys.maxsize, 1)
+            return due, [due_ms for _, due_ms in index.due_garbage(sys.maxsize, 1)]
 
         end_read = self._no_garbage.begin_read()
-        garbage, is_empty = await self.scan(find)
-        end_read(is_empty)
+        end_first_read = self._no_earlier_garbage.begin_read()
+        garbage, first_due = await self.scan(find)
+        self._first_due_ms = min(first_due, default=0)
+        end_read(not first_due)
+        end_first_read(bool(first_due))
         return garbage
 
     async def _remove(

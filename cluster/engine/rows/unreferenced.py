@@ -62,7 +62,7 @@ class _Range(NamedTuple):
 
 
 class UnreferencedShards:
-    """The search of one drive. Call `step` periodically."""
+    """The search of one drive. Call `step` periodically while it `has_work`."""
 
     def __init__(
         self,
@@ -132,6 +132,11 @@ class UnreferencedShards:
             self._new[data_id] = _NewBody(trio.current_time() + _COMMIT_SECONDS, row)
         else:
             self._needs_pass = True
+
+    @property
+    def has_work(self) -> bool:
+        """Whether bodies wait to be examined, or a pass is needed or running."""
+        return bool(self._new or self._needs_pass or self._pass)
 
     async def step(self) -> None:
         """Examines the new bodies that are due, and continues the pass, if there is one. Raises DriveError."""

@@ -10,6 +10,7 @@ import msgspec
 import trio
 
 from cluster.base.supervision import Emit
+from cluster.base.wakeups import Wakeup
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import UNLIMITED
 from cluster.drives.throttle import BackgroundSwitch
@@ -30,7 +31,7 @@ _NO_SPACE = (
     "drive's reserve. Until then, stop the node for a copy, or copy a snapshot of the file system"
 )
 _SLACK_BYTES = 8 << 20  # a journal may always be this much longer than its index, space permitting
-_IDLE_SECONDS = 10.0
+_WAIT_SECONDS = 10.0  # the longest that a rewrite waits for the settings, or for garbage collection
 _FIRST_RETRY_SECONDS = 2.0
 _LAST_RETRY_SECONDS = 3600.0
 
@@ -72,7 +73,7 @@ class JournalTasks:
     _garbage: GarbageCollector
     _switch: BackgroundSwitch
     _emit: Emit
-    _woken: trio.Event = attrs.field(factory=trio.Event, init=False)
+    _woken: Wakeup = attrs.field(factory=Wakeup, init=False)
     _seen: int = attrs.field(default=0, init=False)
     _obstacle: str = attrs.field(default="", init=False)
     _retry_seconds: float = attrs.field(default=_FIRST_RETRY_SECONDS, init=False)
@@ -113,10 +114,8 @@ class JournalTasks:
         self._woken.set()
 
     async def sync(self) -> None:
-        """Waits for commits, and makes them durable in the journal."""
+        """Makes the commits so far durable in the journal, and has it rewritten if that may be due."""
         journal = self._directory.journal
-        with trio.move_on_after(_IDLE_SECONDS if journal.is_wanted else math.inf):
-            await self._commits.wait_beyond(self._seen)
         is_idle = self._seen == self._commits.durable
         self._seen = self._commits.durable
         if journal.is_wanted:
@@ -151,13 +150,12 @@ class JournalTasks:
     async def rewrite(self) -> None:
         """Waits until it is woken, and rewrites the journal if that is due. Raises apsw.Error for a damaged index."""
         await self._woken.wait()
-        self._woken = trio.Event()
         journal = self._directory.journal
         while journal.errors:
             self._report_write_error(journal.errors.popleft())
         if journal.is_current and self._switch.settings is None:
             # What a rewrite must keep depends on whether background work is paused.
-            await self._switch.sleep(_IDLE_SECONDS)
+            await self._switch.sleep(_WAIT_SECONDS)
             self.wake()
             return
         if journal.is_current and journal.is_due:
@@ -184,7 +182,7 @@ class JournalTasks:
 
         This matters for the small shards that became due while the node was stopped.
         """
-        deadline = trio.current_time() + _IDLE_SECONDS
+        deadline = trio.current_time() + _WAIT_SECONDS
         has_more = True
         while has_more and trio.current_time() < deadline:
             has_more = await self._garbage.collect() is not None

@@ -39,7 +39,7 @@ from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.kinds.deferred_stage import DeferredStage
-from cluster.engine.local.kinds.periodic import Job, PeriodicJobs
+from cluster.engine.local.kinds.periodic import Follower, Job, PeriodicJobs
 from cluster.engine.local.kinds.storage import (
     NO_SPACE_FOR_DELETES,
     DriveOpening,
@@ -207,7 +207,9 @@ class IndexedDrive(ABC):
             medium=self._medium,
         )
         self._scrubber = None if settings.scrubber is None else settings.scrubber(target)
-        self.periodic = PeriodicJobs(self.root, self.health, threads.running, runtime, settings)
+        self.periodic = PeriodicJobs(
+            self.root, self.health, self._commits, threads.running, runtime, settings
+        )
 
     # -- what each kind of drive implements
 
@@ -250,8 +252,12 @@ class IndexedDrive(ABC):
         """Updates `_space`, and the drive's state according to it."""
 
     @abstractmethod
+    def _list_followers(self) -> list[Follower]:
+        """Returns the jobs of this kind of drive that follow its commits."""
+
+    @abstractmethod
     def _list_jobs(self) -> list[tuple[float, Job]]:
-        """Returns the periodic jobs of this kind of drive, with their periods in seconds."""
+        """Returns the other jobs of this kind of drive, each with the seconds between two runs."""
 
     @abstractmethod
     def _count_reads(self) -> int:
@@ -291,8 +297,8 @@ class IndexedDrive(ABC):
         jobs = [*self._list_jobs(), (settings.flags_seconds, self._write_chosen_flags)]
         if self._scrubber:
             jobs.append((settings.free_seconds, self._scrubber.run))
-        jobs.append((settings.collect_seconds, self.garbage.run))
-        await self.periodic.run(jobs)
+        garbage = Follower(settings.collect_seconds, self.garbage.run, self.garbage.has_work)
+        await self.periodic.run(self.check_location, [*self._list_followers(), garbage], jobs)
 
     @property
     def state(self) -> DriveState:

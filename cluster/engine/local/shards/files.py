@@ -62,7 +62,7 @@ def find_missing_directories(root: Path) -> list[Path]:
     """Returns the shard directories that a drive lacks, parents first. Raises OSError."""
     shards = root / "shards"
     try:
-        present = {entry.name for entry in shards.iterdir()}
+        present = set(os.listdir(shards))  # noqa: PTH208 - an idle drive would build 256 paths in each check
         missing = []
     except FileNotFoundError:
         present = set()

@@ -210,6 +210,22 @@ class GarbageCollector:
 
     # -- the end of the grace period
 
+    def has_work(self) -> bool:
+        """Returns whether `run` may have something to do within `guard_seconds`, even if nothing is committed."""
+        if self._rows.is_searching:
+            return True
+        if self._needs_space():
+            return self._rows.may_have_garbage
+        return self._rows.may_be_due(self._early_ms + int(1000 * self._settings.guard_seconds))
+
+    def _needs_space(self) -> bool:
+        return self._space.is_short or self._space.lacks_journal_space()
+
+    @property
+    def _early_ms(self) -> int:
+        """How long before its due time garbage is removed. It is negative if the grace period is extended."""
+        return self._settings.read_grace_ms - self.grace_ms
+
     async def run(self) -> None:
         """Removes all garbage that is due, and goes on while bodies are being recoded. Raises DriveError or OSError.
 
@@ -217,8 +233,7 @@ class GarbageCollector:
         nobody reads it.
         """
         await self._collect_due()
-        space = self._space
-        await self._remove_unread(lambda: space.is_short or space.lacks_journal_space(), _YOUNG_MS)
+        await self._remove_unread(self._needs_space, _YOUNG_MS)
         while self._rows.is_recoding:
             await trio.sleep(_RECODING_SECONDS)
             await self._collect_due()
@@ -242,7 +257,7 @@ class GarbageCollector:
             self._unpaused_ms = self._wall_ms()
         settings = self._settings
         is_short = self._space.is_short
-        early_ms = settings.read_grace_ms - self.grace_ms
+        early_ms = self._early_ms
         async with self._lock:
             late = await self._rows.collect(
                 settings.collect_batch, self._unlink, early_ms=early_ms, set_aside=self._set_aside
