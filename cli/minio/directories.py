@@ -11,11 +11,15 @@ from cli.s3_client import S3Refusal, send_s3
 from cli.serve.declaration import DeclarationApplied, DeclarationRefused
 from cluster.admin.api.base import AdminError
 from cluster.base.supervision import Emit
+from cluster.base.wakeups import seconds_to_beat
 from cluster.node.running import Node
 from ext.minio.launch.volumes import inspect_bucket_directories
 
 # The volume is polled, because inotify misses what the host does to one that it shares with a virtual machine.
 _POLL_SECONDS = 1.0
+_ALERT_SECONDS = (
+    60.0  # for this long after the start or a new bucket; later polls wait for the beat
+)
 
 
 class NewDirectories:
@@ -29,10 +33,13 @@ class NewDirectories:
     async def follow(self, node: Node, emit: Emit) -> None:
         """Runs until cancelled."""
         poll = partial(self._poll, node.keyring.directory.path)
+        alert_until = trio.current_time() + _ALERT_SECONDS
         while True:
-            await trio.sleep(_POLL_SECONDS)
+            is_alert = trio.current_time() < alert_until
+            await trio.sleep(_POLL_SECONDS if is_alert else seconds_to_beat())
             for event in await trio.to_thread.run_sync(poll, abandon_on_cancel=True):
                 emit(event)
+                alert_until = trio.current_time() + _ALERT_SECONDS
 
     def _poll(self, state: Path) -> list[object]:
         """Makes buckets of the entries that have appeared, and returns the events for the log. Blocking."""

@@ -6,11 +6,12 @@ from contextlib import suppress
 
 import trio
 
+from cluster.base.wakeups import seconds_to_beat
+
 # A node that waits for other nodes or for the operator counts as started after this time. Otherwise it would hold up
 # the boot of its machine, or systemd would kill it at TimeoutStartSec (90 s by default) while it waits.
 _PATIENCE_SECONDS = 60.0
 _POLL_SECONDS_STARTING = 0.1
-_POLL_SECONDS = 5.0
 
 
 class ServiceManager:
@@ -37,7 +38,7 @@ class ServiceManager:
             elif status != shown:
                 self._send(f"STATUS={status}")
             shown = status
-            await trio.sleep(_POLL_SECONDS if has_started else _POLL_SECONDS_STARTING)
+            await trio.sleep(seconds_to_beat() if has_started else _POLL_SECONDS_STARTING)
 
     def report_waiting(self, status: str) -> None:
         """Sends READY=1 early, because the node needs input from the operator who is blocked in `systemctl start`."""

@@ -38,6 +38,11 @@ def seconds_to_beat(period: float = REST_SECONDS) -> float:
     return left if left > period / 1000 else left + period  # rounding must not repeat a beat
 
 
+def end_at_beat(seconds: float) -> float:
+    """Shortens a multiple of REST_SECONDS, so that a wait of that length ends at a beat."""
+    return seconds - REST_SECONDS + seconds_to_beat()
+
+
 async def wait_for_any(*waits: Callable[[], Awaitable[object]], seconds: float = math.inf) -> None:
     """Runs the waits concurrently until one of them returns, for at most `seconds`.
 

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from cluster.base.errors import ConfigError, OverloadedError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
+from cluster.base.wakeups import Wakeup, end_at_beat
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.drive_list import drop_from_list, format_added_drive
 from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMarks
@@ -36,7 +37,7 @@ _T = TypeVar("_T")
 _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
 OPEN_SECONDS = 10.0  # longest time that startup waits for a drive
 _WATERMARK_SECONDS = 30.0
-_STORE_SECONDS = 1.0  # the shortest time between two saves of the errors
+_STORE_SECONDS = 1.0  # the errors of this long a time are saved together
 _SEARCH_SECONDS = 2.0  # polling interval for a missing directory
 
 
@@ -75,7 +76,7 @@ class DriveSlots:
         self.keepers: dict[DriveId, SlotKeeper] = {}
         self._running: dict[DriveId, _RunningSlot] = {}
         self._changed = trio.Event()
-        self._has_new_errors = trio.Event()
+        self._has_new_errors = Wakeup()
         self._list_lock = trio.Lock()  # serializes changes to the drive list
 
     @property
@@ -124,10 +125,9 @@ class DriveSlots:
     async def keep_watermarks(self) -> None:
         """Saves the watermarks periodically, in case the node is killed. Runs until cancelled."""
         while True:
-            with trio.move_on_after(_WATERMARK_SECONDS):
-                await trio.sleep(_STORE_SECONDS)
+            with trio.move_on_after(end_at_beat(_WATERMARK_SECONDS)):
                 await self._has_new_errors.wait()
-            self._has_new_errors = trio.Event()
+                await trio.sleep(_STORE_SECONDS)
             await self.store_watermarks()
 
     def find_open_roots(self, without: DriveId | None = None) -> list[DriveLocation]:

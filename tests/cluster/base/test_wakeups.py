@@ -4,7 +4,7 @@ from functools import partial
 
 import trio
 
-from cluster.base.wakeups import Wakeup, seconds_to_beat, wait_for_any
+from cluster.base.wakeups import Wakeup, end_at_beat, seconds_to_beat, wait_for_any
 
 
 async def test_wakeups_before_a_wait_end_that_wait_and_no_other(autojump_clock):
@@ -36,6 +36,7 @@ async def test_the_first_of_several_waits_or_the_timeout_ends_them_all(autojump_
 async def test_checks_that_begin_at_different_times_meet_at_each_beat(autojump_clock):
     await trio.sleep(3)
     assert seconds_to_beat(10) == 7
+    assert end_at_beat(30) == 27
     await trio.sleep(7)
     assert seconds_to_beat(10) == 10
     assert seconds_to_beat(30) == 20
