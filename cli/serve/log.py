@@ -13,17 +13,21 @@ from enum import Enum
 from typing import Any
 
 import msgspec
-from structlog.processors import JSONRenderer, LogfmtRenderer, TimeStamper
 
 from cli.output.text import escaped
 from cluster.admin.api.feed import LOG_LEVELS, LogLevel
 from cluster.admin.service import AdminCall
+from cluster.base.extras import hiding_libraries
 from cluster.base.line_writer import LineWriter
 from cluster.base.supervision import TaskFailed
 from cluster.state.config import Config
 from s3.answered import Answered
 from s3.protocol.router import HEALTH
 from s3.service import Failure
+
+# structlog would load these for features that the log does not use, at a cost of 5 MiB.
+with hiding_libraries("rich", "greenlet"):
+    from structlog.processors import JSONRenderer, LogfmtRenderer, TimeStamper
 
 _STDERR = 2
 _TIMESTAMP = TimeStamper(fmt="iso", key="time")

@@ -1,9 +1,11 @@
-"""Advice on installing the libraries of an optional feature."""
+"""Optional libraries: advice on installing those of a feature, and hiding those that a dependency would load."""
 
 import importlib.metadata
 import re
 import shlex
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 
@@ -30,6 +32,18 @@ def advise_extra(extra: str, distribution: str = "storectl", prefix: str = sys.p
     else:
         command = [python, "-m", "pip", "install"]
     return f"install the extra `{extra}` with `{shlex.join([*command, *libraries])}`"
+
+
+@contextmanager
+def hiding_libraries(*names: str) -> Iterator[None]:
+    """Makes imports of these libraries fail within the block, unless they are loaded already."""
+    hidden = [name for name in names if name not in sys.modules]
+    sys.modules.update(dict.fromkeys(hidden))  # type: ignore[arg-type]  # None halts an import
+    try:
+        yield
+    finally:
+        for name in hidden:
+            del sys.modules[name]
 
 
 def _was_installed_by_uv(package: importlib.metadata.Distribution) -> bool:

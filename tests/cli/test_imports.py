@@ -32,4 +32,4 @@ def test_the_start_of_a_node_loads_no_other_command():
 def test_a_node_loads_no_command_line():
     loaded = modules_with("cli.serve.start")
     assert "cluster.node.running" in loaded
-    assert not loaded & {"click", "cli.output.console", "starlette", "hypercorn"}
+    assert not loaded & {"click", "cli.output.console", "rich", "starlette", "hypercorn"}
