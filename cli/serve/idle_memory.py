@@ -10,14 +10,16 @@ from pathlib import Path
 
 import trio
 
-IDLE_POLL_SECONDS = 15.0
+from cluster.base.wakeups import end_at_beat
+
+IDLE_POLL_SECONDS = 20.0
 _IDLE_SHARE = 0.02  # of a core; background work uses less, a few dozen requests per second more
 _PEER_SHARE = 0.003  # added for each process that this one pings
 _MAX_SHARE = 0.1  # the upper limit of the sum
 _GROWTH_BYTES = 1 << 20  # since the last release; less is not worth cold caches
 # A closed connection or drive consists of reference cycles in the oldest generation. Python collects that generation
 # only after the number of objects has grown by a million, which a process under steady load takes hours to reach.
-_POLLS_PER_COLLECTION = 20
+_POLLS_PER_COLLECTION = 15
 _malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
 
 
@@ -27,7 +29,7 @@ async def free_memory_when_idle(drop_caches: Callable[[], None], peers: Callable
     baseline = _resident_bytes()
     for poll in itertools.count(1):
         before = time.process_time()
-        await trio.sleep(IDLE_POLL_SECONDS)
+        await trio.sleep(end_at_beat(IDLE_POLL_SECONDS))
         share = min(_IDLE_SHARE + peers() * _PEER_SHARE, _MAX_SHARE)
         is_idle = time.process_time() - before < share * IDLE_POLL_SECONDS
         if is_idle and _resident_bytes() > baseline + _GROWTH_BYTES:

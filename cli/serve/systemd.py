@@ -12,6 +12,7 @@ from cluster.base.wakeups import seconds_to_beat
 # the boot of its machine, or systemd would kill it at TimeoutStartSec (90 s by default) while it waits.
 _PATIENCE_SECONDS = 60.0
 _POLL_SECONDS_STARTING = 0.1
+_POLL_SECONDS = 5.0  # while the node is not ready
 
 
 class ServiceManager:
@@ -38,7 +39,10 @@ class ServiceManager:
             elif status != shown:
                 self._send(f"STATUS={status}")
             shown = status
-            await trio.sleep(seconds_to_beat() if has_started else _POLL_SECONDS_STARTING)
+            if not has_started:
+                await trio.sleep(_POLL_SECONDS_STARTING)
+            else:
+                await trio.sleep(seconds_to_beat() if is_ready else _POLL_SECONDS)
 
     def report_waiting(self, status: str) -> None:
         """Sends READY=1 early, because the node needs input from the operator who is blocked in `systemctl start`."""

@@ -15,8 +15,10 @@ from msgspec.structs import replace
 from cluster.access.keyring import ClusterKeys
 from cluster.access.rewrap import rewrap_records
 from cluster.access.rotation import Rotation, RotationRecord, rotation_document
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ClusterError, ConfigError, ExistsError, UnavailableError
 from cluster.base.meters import GaugeMeter
+from cluster.base.wakeups import wait_for_any
 from cluster.node.core import Core
 from cluster.node.join.authority import AuthorityKeeper
 from cluster.node.join.member import ClusterMember
@@ -27,7 +29,7 @@ from cluster.rpc.node import RemoteNode
 from cluster.state.backup import is_backed_up
 from cluster.transport.tls.identity import Authority
 
-_IDLE_SECONDS = 5.0  # between two reads of the register
+_IDLE_SECONDS = 5.0  # between two reads of the register, unless the node rests
 _BUSY_SECONDS = 0.5  # likewise, during a rotation
 _CHECK_SECONDS = 300.0  # between two checks of a key server that works
 _MAX_PROBLEM = 500  # characters
@@ -168,18 +170,28 @@ class SecretRotation:
 
     async def run(self, is_serving: Callable[[], bool]) -> None:
         """Follows the register until cancelled, whenever the node has finished its start."""
+        watch = ActivityWatch(self._core.activity)  # a change of the register is a commit
         while True:
             self._woken = trio.Event()
+            is_current = False
             if is_serving():
                 async with self._working:
                     with suppress(UnavailableError):
                         await self._follow_register()
+                        is_current = True
                 await self._check_key_server()
             _IN_PROGRESS.set(int(self.record.rotation is not None))
             _ROTATED.set(self.record.key_rotated_ms / 1000, ("master-key",))
             _ROTATED.set(self.record.authority_rotated_ms / 1000, ("authority",))
             with trio.move_on_after(_BUSY_SECONDS if self.record.rotation else _IDLE_SECONDS):
                 await self._woken.wait()
+            if is_current and self._is_settled:
+                await wait_for_any(watch.rest, self._woken.wait)
+
+    @property
+    def _is_settled(self) -> bool:
+        """Whether no rotation is in progress, and nothing has to be tried again."""
+        return not (self.record.rotation or self._problem or self._master_key.server_problem)
 
     async def _check_key_server(self) -> None:
         """Tests the key server every five minutes, or each time while it fails, but not during a rotation."""

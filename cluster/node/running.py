@@ -12,6 +12,7 @@ from cluster.access.directory import Directory
 from cluster.access.key_server import KeyServerError
 from cluster.access.keyring import ClusterKeys
 from cluster.access.master_key import RetiredKeyError
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import (
     ConfigError,
     CorruptRowError,
@@ -257,11 +258,13 @@ class Node:
 
     async def stop_while_refused(self) -> None:
         """Serves no clients while the peers refuse this node as a copy. Runs until cancelled."""
+        watch = ActivityWatch(self.core.activity)
         while True:
             before = self.copy_refusal
             self.copy_refusal = find_refusal(self.core, self.copy_refusal)
             if self.copy_refusal and not before:
                 self._emit(NodeWaits("the operator: this node is a copy", self.copy_refusal))
+            await watch.rest()
             await trio.sleep(RETRY_SECONDS)
 
     async def ready(self) -> tuple[bool, str]:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import trio
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.spare_record import SpareRecord
@@ -100,10 +101,13 @@ class StateDisk:
         search = partial(call_for_directories, self._holds_drive, only_directories(closed))
         is_on_disk = await self._core.runtime.offload(search)
         self.sharers.update(path for path, is_here in is_on_disk.items() if is_here)
+        watch = ActivityWatch(self._core.activity)
         while True:
             drives = self._slots.by_id
             layout = self._core.layout
             await self.refresh()
+            if not self.spare_problem:
+                await watch.rest()  # it ends at once if the drives or the layout have changed
             if self._slots.by_id is drives and self._core.layout is layout:
                 with trio.move_on_after(_POLL_SECONDS):
                     await wait_changed()

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 import trio
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
@@ -257,7 +258,10 @@ class ClusterMember:
 
     async def renew(self) -> None:
         """Keeps the certificate valid, until cancelled."""
-        await renew_certificate(self.identity, self._state.path, self.transport, self._runtime)
+        rest = ActivityWatch(self._core.activity).rest
+        await renew_certificate(
+            self.identity, self._state.path, self.transport, self._runtime, rest
+        )
 
 
 @asynccontextmanager

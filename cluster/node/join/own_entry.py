@@ -8,6 +8,7 @@ from operator import attrgetter
 import trio
 from msgspec.structs import replace
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ClusterError
 from cluster.base.version import __version__
 from cluster.drive_lifecycle.mount_depths import MountDepths
@@ -41,10 +42,12 @@ async def keep_own_entry(
     if zone is not None:
         fields["zone"] = zone
     pause = _FIRST_RETRY_SECONDS
+    watch = ActivityWatch(core.activity)
     while True:
         await _reverse_succession(core)
         if await _update(core, fields | _changing_fields(core, mounts), list_revoked):
             recorded.set()
+            await watch.rest()
             pause = _POLL_SECONDS
         await trio.sleep(pause)
         pause = min(2 * pause, _POLL_SECONDS)

@@ -1,5 +1,6 @@
 """Renews a running node's certificate when it is old, or when the clock was wrong at the time it was signed."""
 
+from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
@@ -25,9 +26,16 @@ class CertificateRenewed(msgspec.Struct, frozen=True):
 
 
 async def renew_certificate(
-    identity: PeerIdentity, state: Path, transport: PeerTransport, runtime: Runtime
+    identity: PeerIdentity,
+    state: Path,
+    transport: PeerTransport,
+    runtime: Runtime,
+    rest: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
 ) -> None:
-    """Keeps the transport's certificate valid by this node's wall clock, until cancelled. The key does not change."""
+    """Keeps the transport's certificate valid by this node's wall clock, until cancelled. The key does not change.
+
+    `rest` delays the next check while no peer can be refusing this node.
+    """
     credentials = identity.credentials
     while True:
         now_ms = runtime.wall_ms()
@@ -45,3 +53,4 @@ async def renew_certificate(
                 problem = str(error)
             runtime.emit(CertificateRenewed(problem))
         await trio.sleep(CHECK_SECONDS)
+        await rest()
