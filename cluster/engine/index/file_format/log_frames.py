@@ -12,7 +12,7 @@ from array import array
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from cluster.engine.index.file_format.page_checksums import compute_checksums
+from cluster.engine.index.file_format.page_checksums import find_broken_links
 from cluster.engine.index.sqlite import PAGE_BYTES
 
 _HEADER = struct.Struct(">I12x8sII")  # the magic number, the salt and the checksum
@@ -21,8 +21,9 @@ _LITTLE_ENDIAN = 0x377F0682
 _BIG_ENDIAN = 0x377F0683
 HEADER_BYTES = _HEADER.size
 FRAME_BYTES = _FRAME.size + PAGE_BYTES
-# The indexes of the pairs of words that the checksum of a frame covers.
-_SUMMED = (0, *range(_FRAME.size // 8, FRAME_BYTES // 8))
+# A checksum covers this much of the log's header, or else this much of a frame's header, and the frame's page.
+_COVERED_HEADER_BYTES = 24
+_COVERED_FRAME_BYTES = 8
 _SECTOR_BYTES = 512  # the most that every disk writes atomically
 
 
@@ -51,8 +52,9 @@ def offset_of_frame(number: int) -> int:
 def is_valid_header(header: bytes) -> bool:
     """Returns whether the first HEADER_BYTES of a log pass their checksum."""
     magic, _, low, high = _HEADER.unpack(header)
-    (computed,) = compute_checksums(_order_words(header, magic), HEADER_BYTES, range(3), [0])
-    return magic in {_LITTLE_ENDIAN, _BIG_ENDIAN} and computed == high << 32 | low
+    covered = _order_words(header[:_COVERED_HEADER_BYTES], magic)
+    is_intact = not find_broken_links([(0, 0), (low, high)], [covered])
+    return magic in {_LITTLE_ENDIAN, _BIG_ENDIAN} and is_intact
 
 
 def parse_frames(header: bytes, data: bytes, first: int) -> Iterator[LogFrame]:
@@ -69,15 +71,15 @@ def parse_frames(header: bytes, data: bytes, first: int) -> Iterator[LogFrame]:
     if not frames:
         return
     # The checksum of each frame continues the one that is stored before it, beginning with that of the header.
-    stored = [high << 32 | low]
-    stored += [frame_high << 32 | frame_low for *_, frame_low, frame_high in frames]
+    chain = [(low, high)]
+    chain += [(frame_low, frame_high) for _, _, _, frame_low, frame_high in frames]
     words = _order_words(data[: len(frames) * FRAME_BYTES], magic)
-    computed = compute_checksums(words, FRAME_BYTES, _SUMMED, stored[:-1])
+    broken = set(find_broken_links(chain, _list_covered(words)))
     for index, (page, size, own_salt, _, _) in enumerate(frames):
         if own_salt != salt:
             continue
         number = first + index
-        is_valid = bool(page) and computed[index] == stored[index + 1]
+        is_valid = bool(page) and index not in broken
         # A crash can leave an old size before a new salt, if a sector ends between them.
         may_be_torn = (offset_of_frame(number) + 8) % _SECTOR_BYTES == 0
         is_commit = bool(size) and (is_valid or not may_be_torn)
@@ -106,6 +108,15 @@ def find_end(frames: Iterable[LogFrame]) -> LogEnd:
         elif frame.is_commit:
             after_commit = frame.number + 1
     return LogEnd(committed, valid, drops_commits=False)
+
+
+def _list_covered(frames: bytes) -> list[bytes]:
+    """Returns the bytes that the checksum of each of these frames covers."""
+    return [
+        frames[start : start + _COVERED_FRAME_BYTES]
+        + frames[start + _FRAME.size : start + FRAME_BYTES]
+        for start in range(0, len(frames), FRAME_BYTES)
+    ]
 
 
 def _order_words(data: bytes, magic: int) -> bytes:

@@ -1,44 +1,55 @@
-"""Verifies the checksums of many database pages at once. Pure. The source is `cksmCompute` in SQLite's cksumvfs.c."""
+"""Verifies the checksums of many database pages or log frames at once. Performs no I/O.
+
+The work is left to `verify_checksum`, an SQL function of SQLite's checksum VFS (cksumvfs.c). A single step of a single
+statement verifies all pieces, so the thread releases the GIL once, and for the whole time.
+"""
 
 import struct
 from collections.abc import Iterable, Sequence
+from contextlib import closing
+from itertools import pairwise
+from typing import TypeAlias
 
-from cluster.engine.index.sqlite import PAGE_BYTES
+import apsw
 
-_PAIRS = PAGE_BYTES // 8  # pairs of 32-bit words in a page; the last one is the checksum
+from cluster.engine.index.sqlite import PAGE_BYTES, load_checksums
+
+_PAIR = struct.Struct("<II")
+_WORD_MASK = 0xFFFFFFFF
+# The function takes only sizes that are powers of two, and this is the smallest that holds a frame.
+_PADDED_BYTES = 2 * PAGE_BYTES
+_ZEROS = memoryview(bytes(_PADDED_BYTES))
+_FIND_MISMATCHES = """
+WITH RECURSIVE piece(number) AS (SELECT 0 UNION ALL SELECT number + 1 FROM piece LIMIT :count)
+SELECT group_concat(number) FROM piece WHERE verify_checksum(substr(:data, number * :size + 1, :size)) IS NOT 1"""
+
+Checksum: TypeAlias = tuple[int, int]  # two words of 32 bits
 
 
 def find_mismatches(data: bytes) -> list[int]:
     """Returns the offsets of the whole pages in `data` that fail their checksums. A page of zeros passes."""
-    computed = compute_checksums(
-        data, PAGE_BYTES, range(_PAIRS - 1), [0] * (len(data) // PAGE_BYTES)
-    )
-    return [
-        page * PAGE_BYTES
-        for page, checksum in enumerate(computed)
-        if not data.startswith(checksum.to_bytes(8, "little"), (page + 1) * PAGE_BYTES - 8)
-    ]
+    return [page * PAGE_BYTES for page in _find_bad_pieces(data, PAGE_BYTES)]
 
 
-def compute_checksums(
-    data: bytes, size: int, summed: Iterable[int], seeds: Sequence[int]
-) -> Sequence[int]:
-    """Returns SQLite's checksum for each piece of `size` bytes in `data`, such as a page or a frame of the log.
+def find_broken_links(chain: Sequence[Checksum], covered: Iterable[bytes]) -> list[int]:
+    """Returns each index i for which the checksum `chain[i]`, continued over `covered[i]`, is not `chain[i + 1]`.
 
-    There is one seed for each piece, from which its checksum continues. `summed` has the indexes of the pairs of 32-bit
-    words that the checksum covers. Each piece has a lane of 64 bits in one large integer, so that the loop runs once
-    for all pieces.
+    The log chains its checksums in this way. It has the same algorithm as the pages, whose checksums start from zero.
+    So each link is made into a page: zeros, which leave a checksum at zero, a pair of words that leads to `chain[i]`,
+    the covered bytes, and `chain[i + 1]`.
     """
-    count = len(seeds)
-    step = size // 8
-    lanes = struct.Struct(f"<{count}Q")
-    pairs = memoryview(data)[: count * size].cast("Q")
-    low_words = int.from_bytes(b"\xff\xff\xff\xff\0\0\0\0" * count, "little")
-    words = int.from_bytes(lanes.pack(*seeds), "little")
-    first_sum = words & low_words
-    second_sum = words >> 32 & low_words
-    for pair in summed:
-        words = int.from_bytes(pairs[pair::step], "little")
-        first_sum = (first_sum + (words & low_words) + second_sum) & low_words
-        second_sum = (second_sum + (words >> 32 & low_words) + first_sum) & low_words
-    return lanes.unpack((second_sum << 32 | first_sum).to_bytes(8 * count, "little"))
+    parts: list[bytes | memoryview] = []
+    for ((first, second), stored), words in zip(pairwise(chain), covered, strict=True):
+        padding = _ZEROS[len(words) + 2 * _PAIR.size :]
+        lead_in = _PAIR.pack(first, (second - first) & _WORD_MASK)
+        parts += padding, lead_in, words, _PAIR.pack(*stored)
+    return _find_bad_pieces(b"".join(parts), _PADDED_BYTES)
+
+
+def _find_bad_pieces(data: bytes, size: int) -> list[int]:
+    """Returns the numbers of the whole pieces of `size` bytes that do not end with the checksum of their rest."""
+    load_checksums()
+    arguments = {"data": data, "size": size, "count": len(data) // size}
+    with closing(apsw.Connection(":memory:")) as db:
+        numbers = db.execute(_FIND_MISMATCHES, arguments).get
+    return sorted(map(int, numbers.split(","))) if numbers else []

@@ -29,7 +29,7 @@ from cluster.engine.local.medium import can_read
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.os_errors import DamagedIndexError
 
-_FRAMES_AT_A_TIME = 256
+_FRAMES_AT_A_TIME = 64  # more would need blocks that malloc maps anew each time
 
 
 class StoredLog:
