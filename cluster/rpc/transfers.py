@@ -115,7 +115,7 @@ async def _run_batch(key: _Key, batch: _Batch) -> None:
     is_write = first is None
     if _unsent.get(key) is batch:
         del _unsent[key]
-    failure: Exception = DriveError(f"node {node.name} did not answer in time")
+    failure: Exception | None = None
     try:
         with batch.scope:
             await trio.lowlevel.checkpoint_if_cancelled()
@@ -131,6 +131,7 @@ async def _run_batch(key: _Key, batch: _Batch) -> None:
     finally:
         for transfer in batch.transfers:
             if transfer.result is None:
+                failure = failure or DriveError(f"node {node.name} did not answer in time")
                 transfer.finish(as_drive_error(failure))
 
 
