@@ -280,8 +280,10 @@ class _Gateway:
             await self._front_end.configure(config)
         has_clients = self._shared.connections.for_process(self._number).own > 0
         has_dedicated = self._network is not None and self._network.serves_dedicated
+        is_starting = not self._has_reached_peers  # so it has no client that it could fail
+        is_ready = (report.is_ready or is_starting) and not update.process.refusal
         return ProcessReport(
-            view=replace(report, is_ready=False) if update.process.refusal else report,
+            view=replace(report, is_ready=is_ready),
             cpu_seconds=time.process_time(),
             has_connections=has_clients or has_dedicated,
         )

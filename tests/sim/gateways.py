@@ -22,6 +22,7 @@ class GatewayIncarnation:
         self._settings = attrs.evolve(storage.world.settings, is_restart=is_successor)
         self.storage, self.world, self.node = storage, storage.world, storage.node
         self.died, self.is_serving, self.scope = trio.Event(), trio.Event(), trio.CancelScope()
+        self._is_introduced = trio.Event()  # it has had a state that followed its first report
         self.is_hung = False  # whether it ignores control messages
         self.streams = []
         self.core = None
@@ -47,16 +48,24 @@ class GatewayIncarnation:
                 settings=self._settings,
             )  # fmt: skip
             world._nursery.start_soon(self._serve)
-        return await self.core.apply(state)
+            self.storage.core.gateways.wake()
+            return await self.core.apply(state)
+        report = await self.core.apply(state)
+        self._is_introduced.set()
+        return report
 
     async def _serve(self) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.core.run)
-            await self.core.wait_for_peers(1.0)
-            self.is_serving.set()
+            nursery.start_soon(self._take_clients)
             await self.died.wait()
             nursery.cancel_scope.cancel()
         await self.core.registers.run()  # so that the pending requests of this process time out
+
+    async def _take_clients(self) -> None:
+        await self.core.wait_for_peers(1.0)
+        await self._is_introduced.wait()
+        self.is_serving.set()
 
     def die(self) -> None:
         self.died.set()

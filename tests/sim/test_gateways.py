@@ -127,6 +127,19 @@ def test_a_gateway_that_starts_for_a_load_does_not_speed_up_anti_entropy():
     in_quiet_world(work)
 
 
+def test_a_gateway_that_is_slow_to_start_delays_no_revocation_and_no_stop():
+    async def work(world, _):
+        await trio.sleep(1)
+        world.start_gateway(FIRST, GATEWAYS).is_hung = True
+        await trio.sleep(1)
+        with trio.fail_after(0.5):
+            reports = await world.processes[FIRST].core.gateways.sync()
+        assert len(reports) == GATEWAYS
+        assert None not in reports
+
+    in_quiet_world(work)
+
+
 def test_a_new_gateway_is_asked_the_recent_queries_only():
     """A process records for a watch only while it is asked, so it would miss the requests before the next query."""
 

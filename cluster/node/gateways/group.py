@@ -123,8 +123,11 @@ class GatewayGroup:
         return all(gateway.report is None or gateway.report.is_ready for gateway in self._gateways)
 
     async def sync(self, invalidated: Sequence[bytes] = ()) -> list[GatewayReport | None]:
-        """Updates all gateways, and waits up to 2 s for their reports. A missing report is None."""
-        gateways = list(self._gateways)
+        """Updates all gateways, and waits up to 2 s for their reports. A missing report is None.
+
+        A gateway that has never reported is left out. It is starting, and takes clients only with a later state.
+        """
+        gateways = [gateway for gateway in self._gateways if gateway.report is not None]
         reports: list[GatewayReport | None] = [None] * len(gateways)
 
         async def update(index: int) -> None:

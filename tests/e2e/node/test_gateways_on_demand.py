@@ -41,8 +41,8 @@ def under_load(nodes, clients_each):
             yield
         finally:
             done.set()
-    for future in futures:
-        future.result()
+            for future in futures:
+                future.result()
 
 
 def has_moved_its_clients(node):
