@@ -218,6 +218,7 @@ class AdminService:
             if is_foreign_change and self.node.import_status and self.node.waits is None:
                 raise AdminError(503, self.node.import_status)
             handler = self.operations.find(request.route).handler
+            await self.node.core.peers.wait_current()
             response = await handler(
                 AdminContext(self.node, caller, credential, self.operations), request
             )

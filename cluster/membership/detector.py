@@ -13,6 +13,8 @@ import attrs
 from cluster.base.estimates import Patience
 from cluster.base.ids import NodeId
 
+_RETURN_SECONDS = 5.0  # a restart that shows so soon after an outage was the cause of that outage
+
 
 @attrs.frozen(kw_only=True)
 class DetectorSettings:
@@ -20,6 +22,8 @@ class DetectorSettings:
 
     ping_seconds: float = 0.75  # between the answer to a ping and the next ping
     ping_timeout_seconds: float = 1.25
+    # Replaces `ping_seconds` while the pings rest. NATs and firewalls keep a UDP flow this long (RFC 8085, 3.5).
+    rest_seconds: float = 15.0
     suspect_seconds: float = 30.0  # how long a peer must be down before it is suspected
 
     def with_timeout(self, seconds: float) -> Self:
@@ -43,7 +47,7 @@ class FailureDetector:
         self.outages = 0  # how often it has gone down
         self.suspects: Collection[NodeId] = ()  # the nodes that the peer last reported as suspect
         self.patience = Patience(settings.ping_timeout_seconds)
-        self._down_since = self._silent_since = now
+        self._up_since = self._down_since = self._silent_since = now
 
     def deadline(self, sent_at: float) -> float:
         """Returns the time at which a ping that was sent at `sent_at` fails. Any sign of life postpones it.
@@ -59,6 +63,11 @@ class FailureDetector:
         due_at = max(sent_at, silent_since + self._settings.ping_seconds)
         return due_at + timeout
 
+    @property
+    def is_prompt(self) -> bool:
+        """Whether the peer is up, and its recent answers have been so fast that it has the shortest timeout."""
+        return self.is_up and self.patience.seconds <= self._settings.ping_timeout_seconds
+
     def is_suspect(self, now: float) -> bool:
         """Returns whether the peer has been down continuously for `suspect_seconds`."""
         return not self.is_up and now - self._down_since >= self._settings.suspect_seconds
@@ -73,7 +82,14 @@ class FailureDetector:
         self.is_up = True
         self.reason = ""
         self._silent_since = now
+        if was_down:
+            self._up_since = now
         return was_down
+
+    def on_restart(self, now: float) -> None:
+        """Handles the news that the peer has restarted. That counts as an outage, even if no ping has failed."""
+        if self.is_up and now - self._up_since > _RETURN_SECONDS:
+            self.outages += 1
 
     def on_failure(self, now: float, reason: str) -> bool:
         """Handles a failed ping or connection attempt. Returns whether the peer was up."""

@@ -24,6 +24,7 @@ from cluster.base.clock_trust import (
 )
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
+from cluster.base.wakeups import seconds_to_beat
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
 from cluster.state.mirror import read_mirrored, write_mirrored
@@ -168,12 +169,14 @@ class ClockWatch:
         self._detector.accept(self._offset_ms(), self._runtime.steady_ms())
         await self._store()
 
-    async def run(self) -> None:
-        """Polls the clocks until cancelled."""
+    async def run(self, refresh_peers: Callable[[], None]) -> None:
+        """Polls the clocks until cancelled. `refresh_peers` exchanges readings with the peers whose pings rest."""
         logged = ""
         try:
             while True:
-                await trio.sleep(_POLL_SECONDS)
+                await trio.sleep(seconds_to_beat(_POLL_SECONDS))
+                if logged or self.own().jumped_ms:
+                    refresh_peers()
                 self._accept_if_confirmed()
                 await self._store()
                 doubt = self.verdict().doubt

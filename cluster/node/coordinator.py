@@ -147,6 +147,7 @@ class Coordinator(abc.ABC):
             is_restart=self._settings.is_restart,
             name_of=lambda node: name_of(self.layout, node),
             on_excluded=self.excluded.set,
+            on_still_down=self.peers.stay_alert,  # so that votes and a second failure show at once
             is_told=self._is_told,
             on_news=self._on_peer_news,
             on_commits=self._on_peer_commits,

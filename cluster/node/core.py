@@ -304,6 +304,7 @@ class Core(Coordinator):
 
         `invalidated` names the system documents that the gateway must drop from its caches.
         """
+        self.peers.stay_alert()  # the gateway relies on these pings
         return NodeState(
             number=next(self._state_numbers),
             node=self.me,
@@ -359,7 +360,7 @@ class Core(Coordinator):
             {
                 "table": self.registers.run,
                 "peers": partial(self.peers.run, self.agreement.wait_changed),
-                "clocks": self.clock_watch.run,
+                "clocks": partial(self.clock_watch.run, self.peers.refresh),
                 "gossip": self.gossip.run,
                 "reference checks": partial(
                     self.reference_checks.run, QuotaLimits(self.store.context)
@@ -393,7 +394,12 @@ class Core(Coordinator):
         self.peers.node(peer).monitor.detector.reset_silence(heard_at)
 
     def _on_ping(self, peer: NodeId) -> None:
-        if not self.is_up(peer):
+        """Returns the ping of a peer that is busy, which tells this node of its load and its commits, or is back."""
+        if peer == self.me:
+            return
+        if self.is_up(peer):
+            self.peers.node(peer).monitor.refresh()
+        else:
             # The peer is back from its announced stop. If it is still stopping, it will repeat the announcement.
             self.store.context.stop_notices.drop(peer)
             self.peers.ping_now(peer)

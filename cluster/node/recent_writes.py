@@ -14,6 +14,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import STAGING, DriveState, DriveStatus
 from cluster.node.core import Core
@@ -45,9 +46,11 @@ class RecentWrites:
 
     async def watch(self) -> None:
         """Samples the states of the drives, without any I/O. Runs until cancelled."""
+        activity = ActivityWatch(self._core.activity)
         while True:
             self._sample()
             await trio.sleep(_WATCH_SECONDS)
+            await activity.rest()
 
     async def read_lag(self) -> WriteLag:
         """Asks all nodes about their writes, for up to three seconds."""

@@ -128,6 +128,8 @@ async def open_node(
             background=background,
             writes=writes,
         )
+        if port is not None:
+            port.transport.on_disconnect = core.peers.stay_alert  # the peer may have exited
         # No task has run since the port was opened, so no peer has connected without a challenge.
         await _guard_port(core, port, peer_watermarks, start.options.take_over_from)
         suspicion = await _start_core(core, config, start.state, slots, nursery)

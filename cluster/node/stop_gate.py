@@ -66,7 +66,7 @@ class StopGate:
         self._gateways = gateways
 
     async def check(self, nodes: Collection[NodeId], *, spared_ms: int = 0) -> Obstacle | None:
-        """Returns why these nodes cannot stop, or None if they can. Changes nothing, and takes up to 25 s.
+        """Returns why these nodes cannot stop, or None if they can. Changes nothing, and takes up to 27 s.
 
         Only writes before the call are considered, excluding those of the last `spared_ms` milliseconds.
         """
@@ -76,12 +76,20 @@ class StopGate:
 
     async def check_drive(self, drive: DriveId) -> Obstacle | None:
         """Like `check`, but for one drive."""
-        outlooks = await self.announce((), StopIntent.ASK)
+        outlooks = await self.survey()
         obstacle = self.find_shortfall((), outlooks, {drive})
         return obstacle or await self.find_exposure((), outlooks, {drive})
 
+    async def survey(self) -> Outlooks:
+        """Returns the current outlooks, for a decision about any nodes or drives. See `announce`."""
+        return await self.announce([self._context.node_id], StopIntent.ASK)
+
     async def announce(self, nodes: Collection[NodeId], intent: StopIntent) -> Outlooks:
-        """Announces the intent to this node and then to all peers that are up, and collects replies for up to 3 s."""
+        """Announces the intent to this node and then to all peers that are up, and collects replies for up to 5 s.
+
+        An ASK without nodes is cheaper than the others, but the `down` of its outlooks may be as old as a rest of the
+        pings.
+        """
         request = rpc.AnnounceStop(tuple(nodes), intent)
         me = self._context.node_id
         outlooks = {me: await self.answer(me, request)}
@@ -101,14 +109,18 @@ class StopGate:
     async def answer(self, sender: NodeId, request: rpc.AnnounceStop) -> rpc.StopOutlook:
         """Records an announcement, and returns this node's view of the cluster, including that of its gateways."""
         notices = self._context.stop_notices
-        now = trio.current_time()
         intent = request.intent
         nodes = [NodeId(node) for node in request.nodes]
         is_notice = intent in {StopIntent.PREPARE, StopIntent.MAINTAIN}
         if is_notice:
-            notices.add(sender, nodes, now, in_maintenance=intent is StopIntent.MAINTAIN)
+            in_maintenance = intent is StopIntent.MAINTAIN
+            notices.add(sender, nodes, trio.current_time(), in_maintenance=in_maintenance)
         elif intent is StopIntent.WITHDRAW:
             notices.drop(sender)
+        is_about_stop = bool(nodes) or intent is not StopIntent.ASK
+        unconfirmed = await self._peers.wait_current() if is_about_stop else []
+        down = self._drives.find_down() | drives_on(self._context.layout(), unconfirmed)
+        now = trio.current_time()
         monitor = self._context.write_monitor
         own = rpc.StopOutlook(
             slow=tuple(monitor.slow_drives.find(now)),
@@ -120,7 +132,7 @@ class StopGate:
                 if text
             ),
             leaving=tuple(sorted(notices.leaving(now))),
-            down=tuple(sorted(self._drives.find_down())),
+            down=tuple(sorted(down)),
             uploads=notices.count_earlier_uploads(sender) if is_notice else 0,
             settle_ms=int(1000 * notices.seconds_to_settle(sender if is_notice else None, now)),
             has_checks=False,

@@ -268,7 +268,10 @@ class _RemoteStage:
                 request = rpc.OpenStage(self._drive, shard, self._size_hint, confirm)
                 # The hint of a body of unknown length is too small to be that of a shard with several writes.
                 size = self._size_hint if self._size_hint > 1 else UNLIMITED
-                self._call = await self._node.begin_call(request, seconds=WRITE_SECONDS, size=size)
+                with self._node.watching():
+                    self._call = await self._node.begin_call(
+                        request, seconds=WRITE_SECONDS, size=size
+                    )
             try:
                 # Writes are not acknowledged before the close, so only the failure detector can notice a dead peer
                 # here.

@@ -10,7 +10,7 @@ import attrs
 import msgspec
 import trio
 
-from cluster.base.clock import HybridClock
+from cluster.base.clock import MAX_SKEW_MS, HybridClock
 from cluster.base.clock_trust import ClockReading
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
@@ -65,6 +65,7 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     on_rumors: Callable[[NodeId, Rumors], None] = lambda _node, _rumors: None
     on_excluded: Callable[[], None] = lambda: None  # a peer has refused this node with EXCLUDED
     name_of: Callable[[NodeId], str] = str  # a node's display name
+    on_still_down: Callable[[], None] = lambda: None  # called at each turn while a peer is down
     is_told: Callable[[NodeId], bool] = lambda _: False  # see PeerMonitor
     on_news: Callable[[], None] = lambda: None  # likewise; also called if a drive's state changes
     on_commits: Callable[[], None] = lambda: (
@@ -132,12 +133,15 @@ class RemoteNode:
             runtime.emit,
             probe=lambda: transport.probe(peer),
             is_told=self._is_told,
+            may_rest=self._may_rest,
             on_news=me.on_news,
         )
+        self._is_calm = False  # see `_shows_calm`
         self._pongs = 0
         self._followed = PeerView("unknown", is_late=False, pongs=0, states={}, latency_seconds=0)
         self.wait_up = self.monitor.wait_up
         self.while_up = self.monitor.while_up
+        self.watching = self.monitor.watching
         self.wall_clock: ClockReading | None = None  # None if the last ping failed
         self.may_be_copy = True  # as of the last ping
         self.load = NodeLoad()  # likewise
@@ -189,6 +193,8 @@ class RemoteNode:
 
     def set_state(self, drive: DriveId, state: DriveState | None) -> None:
         """Records the drive state from a reply. None means that the peer has no such drive."""
+        if state is not self._states.get(drive):
+            self._me.on_news()
         if state is not None:
             self._states[drive] = state
         else:
@@ -226,6 +232,15 @@ class RemoteNode:
         is_ahead = self.is_up and bool(self._followed.reason)
         return not is_ahead and self._me.is_told(self.peer)
 
+    def _may_rest(self) -> bool:
+        """Returns whether the peer is calm, all its drives are in service, and no register operation is open.
+
+        The pings of a gateway never rest, since it exists only under load.
+        """
+        if self._me.is_gateway or not self._is_calm or any(map(len, self._streams.values())):
+            return False
+        return all(state is DriveState.ACTIVE for state in self._states.values())
+
     def _merge_watermarks(self, pong: rpc.Pong) -> None:
         """Keeps each drive's highest commit number across all its incarnations, so that any rollback is detected.
 
@@ -240,6 +255,16 @@ class RemoteNode:
         self.watermarks = merged
         if merged != known:
             self._me.on_commits()
+
+    def _note_incarnations(self, pong: rpc.Pong) -> None:
+        """Notices that the peer has restarted, perhaps between two pings, since it has reopened all its drives."""
+        known = self.watermarks
+        are_reopened = [
+            drive not in known or known[drive].incarnation != latest.incarnation
+            for drive, latest in pong.watermarks.items()
+        ]
+        if are_reopened and all(are_reopened):
+            self.monitor.detector.on_restart(trio.current_time())
 
     def _mark_down(self, problem: str, error: Exception) -> None:
         """Marks the peer as down. `problem` continues the sentence "node NAME ...", and `error` is the cause."""
@@ -314,6 +339,11 @@ class RemoteNode:
 
     async def ask(self, request: rpc.NodeRequest) -> rpc.NodeReply:
         """Sends a request and returns its single reply. Raises CALL_ERRORS."""
+        with self.watching():
+            return await self._exchange(request)
+
+    async def _exchange(self, request: rpc.NodeRequest) -> rpc.NodeReply:
+        """Like `ask`, but lets the pings rest."""
         with trio.move_on_after(self.settings.call_seconds):
             async with self.open_call(request, seconds=self.settings.call_seconds) as call:
                 return await self.receive(call)
@@ -398,13 +428,17 @@ class RemoteNode:
         if len(stream) >= self.settings.max_waiting:
             reply(Failed(f"{len(stream)} operations wait for node {self.name}"))
             return None
+        if isinstance(request, Accept):
+            self.monitor.stay_alert()  # so that the watermarks include this write
+        else:
+            self.monitor.note_call()
         return stream.submit(drive, request, reply)
 
     async def run(self) -> None:
         """Sends submitted operations and pings the peer, until cancelled."""
         try:
             async with trio.open_nursery() as self._nursery:
-                self._nursery.start_soon(self.monitor.run, self._ping, self._after_ping)
+                self._nursery.start_soon(self.monitor.run, self._ping, self._after_turn)
                 for stream in self._streams.values():
                     self._nursery.start_soon(stream.run)
         finally:
@@ -436,7 +470,7 @@ class RemoteNode:
         asked_at = trio.current_time()
         asked_ms = self._runtime.steady_ms()
         try:
-            pong = await self.ask(self._make_ping())
+            pong = await self._exchange(self._make_ping())
             if not isinstance(pong, rpc.Pong):
                 raise WireError(f"{type(pong).__name__} is not a valid reply to a ping")
         except PeerDownError:
@@ -456,9 +490,11 @@ class RemoteNode:
         if pong.states != self._states:
             self._me.on_news()
         self._states = {DriveId(drive): state for drive, state in pong.states.items()}
+        self._note_incarnations(pong)
         self._merge_watermarks(pong)
         self.may_be_copy = pong.may_be_copy
         self.load = NodeLoad(pong.waiting_thousandths / 1000, pong.is_repairing)
+        self._is_calm = _shows_calm(pong, self._runtime.wall_ms())
         self._me.on_rumors(self.peer, pong.rumors)
         self.monitor.detector.suspects = pong.rumors.suspects
         self.monitor.mark_up()
@@ -468,15 +504,24 @@ class RemoteNode:
         self._transport.disconnect_silent(self.peer, silent_since)
         self._streams[Traffic.SHARDS].fail(self.reason)
 
-    def _after_ping(self, sent_at: float) -> None:
-        """Cleans up after the ping that was sent at the Trio time `sent_at`, whether or not it was answered.
+    def _after_turn(self, began_at: float) -> None:
+        """Cleans up after the turn of the monitor that began at the Trio time `began_at`.
 
-        It disconnects a peer that is down, forgets a reading of its clock that is older than the ping, and expires
-        overdue operations.
+        It disconnects a peer that is down, and forgets an older reading of its clock. It also expires overdue
+        operations, and ends idle register streams.
         """
         if not self.is_up:
-            self._disconnect(sent_at)
-        if self._clock_read_at < sent_at:
-            self.wall_clock = None
+            self._disconnect(began_at)
+            self._me.on_still_down()
+            if self._clock_read_at < began_at:
+                self.wall_clock = None
         for stream in self._streams.values():
             stream.expire(trio.current_time(), self.settings.call_seconds)
+
+
+def _shows_calm(pong: rpc.Pong, wall_ms: int) -> bool:
+    """Returns whether a peer reports nothing whose end this node, with the time `wall_ms`, should notice at once."""
+    is_working = pong.waiting_thousandths > 0 or pong.is_repairing
+    has_wrong_clock = pong.jumped_ms != 0 or abs(pong.wall_ms - wall_ms) > MAX_SKEW_MS
+    has_rumors = bool(pong.rumors.suspects or pong.rumors.layout)
+    return not (is_working or has_wrong_clock or has_rumors or pong.may_be_copy)

@@ -1,13 +1,19 @@
 """Runs an RPC client for each other node in the layout, and stops it when the node leaves the layout."""
 
 from collections.abc import Awaitable, Callable, Collection
+from functools import partial
 
 import trio
 
 from cluster.base.ids import NodeId
+from cluster.base.supervision import run_together
 from cluster.layout.document import Layout
 from cluster.membership.detector import FailureDetector, is_offline
 from cluster.rpc.node import RemoteNode
+
+_CURRENT_SECONDS = (
+    2.0  # a prompt peer that hangs is down sooner, unless its timeout has been raised
+)
 
 
 class Peers:
@@ -43,6 +49,29 @@ class Peers:
         """Pings a peer at once. It does nothing for this node or for a node without a client."""
         if node in self._nodes:
             self._nodes[node].monitor.ping_now()
+
+    def stay_alert(self) -> None:
+        """Has all peers pinged at their next turns, even if nothing waits for them."""
+        for peer in self.known():
+            peer.monitor.stay_alert()
+
+    def refresh(self) -> None:
+        """Pings all peers whose state is outdated because their pings rest. They return the ping."""
+        for peer in self.known():
+            peer.monitor.refresh()
+
+    async def wait_current(self) -> list[NodeId]:
+        """Like `refresh`, but waits up to two seconds for the results. Returns the peers that are still outdated."""
+        outdated = {peer.peer: peer.monitor for peer in self.known() if peer.monitor.is_outdated}
+
+        async def wait_for(node: NodeId) -> None:
+            await outdated[node].wait_current()
+            del outdated[node]
+
+        if outdated:
+            with trio.move_on_after(_CURRENT_SECONDS):
+                await run_together(*(partial(wait_for, node) for node in outdated))
+        return list(outdated)
 
     def is_routable(self, node: NodeId) -> bool:
         """Returns whether a node can be assigned background work: it is this node, or a member that is not offline."""

@@ -125,7 +125,8 @@ async def _run_batch(key: _Key, batch: _Batch) -> None:
                     await _exchange(node, batch)
             else:
                 _renew_deadline(node, batch)
-                await _exchange(node, batch)
+                with node.watching():
+                    await _exchange(node, batch)
     except (*CALL_ERRORS, MemoryError) as error:
         failure = error
     finally:

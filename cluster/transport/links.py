@@ -2,7 +2,8 @@
 
 Whether a peer is up is decided by cluster.membership.detector, not here. The keepalive exists for the connections that
 the detector's pings do not use, such as those for shards, which a firewall or a crash may end silently. Its limits
-are counted in sweeps, so the time by which this process is late does not count.
+are counted in sweeps, so the time by which this process is late does not count. No sweeps are needed while all
+connections are idle, until one of them is due for a keepalive.
 """
 
 import math
@@ -21,6 +22,9 @@ from cluster.transport.mux.link import MuxLink
 SWEEP_SECONDS: Final = 1.0
 PEER_TIMEOUT_SECONDS: Final = 2.0  # the default of the setting node.peer_timeout_seconds
 _KEEPALIVE_TIMEOUTS = 0.75  # of silence before a connection is pinged
+# That silence for a connection without streams. It is longer than a rest of the detector's pings, and shorter than the
+# 30 seconds after which many firewalls forget a UDP flow.
+_IDLE_KEEPALIVE_SECONDS = 20.0
 # Closing a connection fails its RPCs, and on a full link TCP can back off for tens of seconds. Nothing waits this long
 # for a peer that is down, because the failure detector closes those connections.
 _SILENT_SWEEPS = 60
@@ -121,6 +125,23 @@ class Links:
             if entry.peer == peer and entry.holder is not None and holder.displaces(entry.holder):
                 entry.link.close(f"another process is node {peer} now")
 
+    def close_forgotten(self, new: LinkEntry, now: float) -> None:
+        """Closes the idle connections to a storage process that dials again, although it should still have one.
+
+        It has probably restarted, and QUIC has no resets that would reveal that. Call this before `add`.
+        """
+        old = self.find_entry(new.peer, new.traffic)
+        if new.gateway or new.dialler == self._me or old is None or old.medium is not new.medium:
+            return
+        for entry in self:
+            is_idle = not entry.link.open_streams and self._is_quiet(entry, now)
+            if entry.peer == new.peer and not entry.gateway and is_idle:
+                entry.link.close("the peer has connected again")
+
+    def _is_quiet(self, entry: LinkEntry, now: float) -> bool:
+        """Returns whether a connection has received nothing for so long that one in use would get a keepalive."""
+        return now - entry.link.heard_at >= self._keepalive_seconds
+
     def remove(self, entry: LinkEntry) -> None:
         """Removes a connection that has ended."""
         entries = self._entries[entry.key]
@@ -190,18 +211,28 @@ class Links:
             if entry.silent_sweeps and entry.has_answered(now):
                 entry.silent_sweeps = 0
                 entry.overtaken_sweeps = 0
-            is_quiet = now - entry.link.heard_at >= self._keepalive_seconds
+            is_quiet = self._is_quiet(entry, now)
             if not self._is_member(entry.peer):
                 entry.link.close(f"node {entry.peer} {NOT_A_MEMBER}")
             elif entry.unused_sweeps > _REDUNDANT_SWEEPS:
                 entry.link.close("there is another connection")
-            elif entry.silent_sweeps or (is_quiet and self._needs_own_keepalive(entry)):
+            elif entry.silent_sweeps or (is_quiet and self._needs_own_keepalive(entry, now)):
                 self._keep_alive(entry, now)
             elif is_quiet and entry.gateway:
                 idle.setdefault(entry.peer, []).append(entry)
         for entries in idle.values():
             self._keep_alive(min(entries, key=lambda entry: entry.link.heard_at), now)
         self._swept_at = now
+
+    def find_next_work(self) -> float:
+        """Returns the time before which `sweep` has nothing to do, unless a connection or a stream is opened."""
+        due_at = math.inf
+        for entry in self:
+            is_in_use = entry.gateway or entry.link.open_streams or entry.silent_sweeps
+            if is_in_use or entry.unused_sweeps:
+                return -math.inf
+            due_at = min(due_at, entry.link.heard_at + _IDLE_KEEPALIVE_SECONDS)
+        return due_at
 
     def _note_redundancy(self, entry: LinkEntry) -> None:
         """Counts the sweeps for which a connection has been replaced and unused. Only its dialler closes it."""
@@ -214,10 +245,12 @@ class Links:
         else:
             entry.unused_sweeps = 0
 
-    def _needs_own_keepalive(self, entry: LinkEntry) -> bool:
-        """Returns whether a quiet connection is pinged at once, which it is unless it is an idle one of a gateway."""
+    def _needs_own_keepalive(self, entry: LinkEntry, now: float) -> bool:
+        """Returns whether a quiet connection is pinged now. The idle ones of gateways wait for their turn instead."""
+        if entry.link.open_streams:
+            return True
         is_of_gateway = entry.gateway or self._is_gateway
-        return not is_of_gateway or entry.link.open_streams > 0
+        return not is_of_gateway and now - entry.link.heard_at >= _IDLE_KEEPALIVE_SECONDS
 
     def _keep_alive(self, entry: LinkEntry, now: float) -> None:
         """Pings a silent connection, or closes it if it has been silent for too long.

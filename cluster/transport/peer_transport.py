@@ -1,6 +1,7 @@
 """The production Transport: streams to and from peers over QUIC or TCP."""
 
 import copy
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
@@ -13,6 +14,7 @@ from cluster.base.ids import NodeId
 from cluster.base.path_sizes import MULTIPLEXED_SHARD_BYTES
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, Emit, keep_all_running, run_isolated
+from cluster.base.wakeups import Wakeup
 from cluster.transport.acceptor import PeerAcceptor, join_address
 from cluster.transport.base import (
     CallStream,
@@ -114,6 +116,10 @@ class PeerTransport:
         self._quic: list[QuicListener] = []
         self.address = ""  # the bound address; empty if the transport does not listen
         self._is_closed = self.is_cut_off = False
+        self._activity = Wakeup()  # a connection or a stream was opened
+        # The earliest time for the next `_leave_fallbacks`. It is infinite while one is running.
+        self._return_at = trio.current_time() + _RETURN_SECONDS
+        self.on_disconnect: Callable[[], None] = lambda: None  # called when a connection has ended
 
     # -- see Transport
 
@@ -124,6 +130,7 @@ class PeerTransport:
         if self._is_closed:  # services may outlive the transport during shutdown
             await trio.lowlevel.checkpoint()
             raise PeerDownError("the node is stopping")
+        self._activity.set()
         if size > MULTIPLEXED_SHARD_BYTES and not self.is_cut_off:
             stream = self._pool.take(peer) or await self._add_dedicated(peer)
             if stream is not None:
@@ -253,14 +260,15 @@ class PeerTransport:
 
         It dials one peer at a time, because many handshakes at once would cause the next stall.
         """
-        while True:
-            await trio.sleep(_RETURN_SECONDS)
+        try:
             for old in self._links.find_fallbacks():
                 with suppress(PeerDownError):
                     entry = await self._connect(
                         old.peer, old.traffic, old.address, may_fall_back=False
                     )
                     self._background.start_soon(self._run_link, entry)
+        finally:
+            self._return_at = trio.current_time() + _RETURN_SECONDS
 
     async def _connect(
         self, peer: NodeId, traffic: Traffic, address: str | None, *, may_fall_back: bool = True
@@ -302,7 +310,9 @@ class PeerTransport:
         Tasks that are waiting for a dial to the same peer use this connection, even if the peer has dialled it.
         """
         entry.link.is_cut = self.is_cut_off
+        self._links.close_forgotten(entry, trio.current_time())
         self._links.add(entry)
+        self._activity.set()
         dial = self._dials.get((entry.peer, entry.traffic))
         if dial is not None and not entry.gateway:
             dial.finish(entry.link)
@@ -311,14 +321,21 @@ class PeerTransport:
             await entry.link.run()
         finally:
             self._links.remove(entry)
+            self.on_disconnect()
             self._pool.sweep(self._why_unlinked)
 
     async def _sweep(self) -> None:
-        """Sends keepalives and closes dead or idle connections every SWEEP_SECONDS, until cancelled."""
+        """Sends keepalives, and closes or replaces connections, until cancelled. It sleeps while all are idle."""
         while True:
             await trio.sleep(SWEEP_SECONDS)
-            self._links.sweep(trio.current_time())
+            now = trio.current_time()
+            self._links.sweep(now)
             self._pool.sweep(self._why_unlinked)
+            if now >= self._return_at and self._links.find_fallbacks():
+                self._return_at = math.inf
+                self._background.start_soon(self._leave_fallbacks)
+            if self._pool.is_empty:
+                await self._activity.wait(self._links.find_next_work() - now)
 
     def close(self) -> None:
         """Closes all connections, and refuses new streams."""
@@ -441,6 +458,7 @@ class PeerTransport:
 
     def _accept_stream(self, peer: NodeId, stream: PeerStream) -> None:
         """Starts the handler for a stream that a peer has opened, or resets it if `serve` is not running."""
+        self._activity.set()
         if self._serving is None:
             self._background.start_soon(trio.aclose_forcefully, stream)
         else:
@@ -451,10 +469,7 @@ class PeerTransport:
 
     def start(self, sockets: NetworkSockets, rng: Random) -> None:
         """Starts accepting peers on the sockets and sending keepalives."""
-        services: dict[str, Callable[[], Awaitable[object]]] = {
-            "keepalive": self._sweep,
-            "the return from fallbacks": self._leave_fallbacks,
-        }
+        services: dict[str, Callable[[], Awaitable[object]]] = {"keepalive": self._sweep}
         for udp in sockets.udp:
             self._quic.append(QuicListener(udp, self._keyring, rng, self._acceptor.accept_quic))
             services[f"QUIC at {join_address(*udp.address)}"] = self._quic[-1].run
@@ -496,7 +511,8 @@ async def open_peer_transport(
         runtime: Provides the wall clock against which certificates are checked.
         listen: The peer port for UDP and TCP, as host:port. Port 0 picks a free port. If this is empty, the transport
             only makes outgoing connections.
-        peers: The members and their current addresses. A removed node is disconnected within a second.
+        peers: The members and their current addresses. A removed node is disconnected within a second of the next
+            stream, or at its next keepalive.
         prefer: "auto" prefers QUIC for RPCs and TCP for shards. The other values allow only that protocol.
         is_gateway: Whether this process is a gateway. Other nodes cannot address one.
         timeout_seconds: The timeout of the failure detector, from which the keepalive intervals are derived.

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from cluster.base.ids import NodeId
 from cluster.node.core import Core
 from cluster.node.stop_gate import Outlooks
-from cluster.rpc.messages import StopIntent
 from cluster.topology.stopping import drives_on
 from ext.kubernetes.machines import Machine, group_by_machine
 from ext.kubernetes.pods import Pod
@@ -33,7 +32,7 @@ class Verdicts:
         Drives are counted for all of them, and the repair queues are searched for those with a pod in `searched`.
         """
         gate = self._core.stop_gate
-        outlooks = await gate.announce((), StopIntent.ASK)
+        outlooks = await gate.survey()
         if reason := await self._explain_shortfall(machines, outlooks):
             return reason
         for machine in machines:
@@ -42,7 +41,7 @@ class Verdicts:
             if obstacle := await gate.find_exposure(*self._describe_loss(machine, outlooks)):
                 return f"without {' and '.join(machine)}, {obstacle.reason}"
         # A drive may have failed during the search.
-        return await self._explain_shortfall(machines, await gate.announce((), StopIntent.ASK))
+        return await self._explain_shortfall(machines, await gate.survey())
 
     async def explain_refusal(self, pods: Sequence[Pod], searched: Collection[str]) -> str:
         """Returns why the pods cannot be evicted in turn, or "" if they can."""
@@ -57,7 +56,7 @@ class Verdicts:
 
     async def find_spare(self, machines: Sequence[Machine]) -> Machine | None:
         """Returns the first of these machines that the store can spare, or None."""
-        outlooks = await self._core.stop_gate.announce((), StopIntent.ASK)
+        outlooks = await self._core.stop_gate.survey()
         for machine in machines:
             is_needed = await self._explain_shortfall([machine], outlooks)
             if not (is_needed or await self.explain_need([machine], machine)):

@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 import trio
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.ids import NodeId
 from cluster.node.core import Core
 from cluster.rpc.messages import Watermarks
@@ -59,6 +60,7 @@ class PeerWatermarks:
     async def keep(self, core: Core) -> None:
         """Stores the watermarks periodically, at once for a new incarnation, and finally when it is cancelled."""
         stored_at = trio.current_time()
+        activity = ActivityWatch(core.activity)
         try:
             while True:
                 await trio.sleep(_POLL_SECONDS)
@@ -66,6 +68,8 @@ class PeerWatermarks:
                 if is_due or _list_incarnations(_collect(core)) != _list_incarnations(self._stored):
                     stored_at = trio.current_time()
                     await self._store(core)
+                if _collect(core) == self._stored and not self._problem:
+                    await activity.rest()
         finally:
             await self._store(core)  # noqa: ASYNC102 - shielded in itself
 

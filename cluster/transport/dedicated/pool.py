@@ -48,6 +48,11 @@ class DedicatedPool:
         self._peers: dict[NodeId, _Peer] = {}
         self.accepted: dict[DedicatedStream, tuple[NodeId, int]] = {}  # with node and Hello.gateway
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether there are no connections."""
+        return not self.accepted and not any(peer.streams for peer in self._peers.values())
+
     def take(self, node: NodeId) -> DedicatedStream | None:
         """Starts an RPC on an idle connection, or returns None if there is none.
 

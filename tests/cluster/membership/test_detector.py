@@ -151,5 +151,6 @@ async def test_a_peer_that_becomes_slow_stays_up_and_is_later_passed_over_as_fas
         await trio.sleep(20)
     assert pair.node.monitor.detector.outages == 0
     pair.network.partition(HERE, THERE)
-    await trio.sleep(2.02)
+    with pair.node.watching():
+        await trio.sleep(2.02)
     assert not pair.node.is_up

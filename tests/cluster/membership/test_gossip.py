@@ -60,10 +60,13 @@ async def test_background_work_leaves_a_node_only_after_a_long_outage(autojump_c
     async with running(3) as (network, cores):
         is_routable = partial(cores[0].peers.is_routable, cores[-1].me)
         cut_off(network, cores, cores[-1])
+        with trio.fail_after(25):
+            while any(core.is_up(cores[-1].me) for core in cores[:-1]):  # noqa: ASYNC110 - virtual time
+                await trio.sleep(0.1)
         await trio.sleep(25)
         assert is_routable()
         assert not cores[0].is_up(cores[-1].me)
-        await trio.sleep(10)
+        await trio.sleep(8)
         assert not is_routable()
         network.heal()
         await trio.sleep(2)

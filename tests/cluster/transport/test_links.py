@@ -58,6 +58,7 @@ def test_a_silent_connection_is_closed_soon_only_if_load_cannot_explain_it(
     silent, heard, closed_at
 ):
     table, links = make(medium=Medium.TCP, calls=ME, shards=ME)
+    links[silent].open_streams = 1
     for now in range(closed_at + 1):
         assert links[silent].is_up
         if heard:
@@ -159,7 +160,7 @@ def test_the_preferred_protocol_supersedes_a_fallback_whoever_has_dialled():
 
 
 def test_a_longer_peer_timeout_delays_the_keepalive_and_the_end_of_a_connection():
-    table, link = Links(ME, bool, timeout_seconds=10), FakeLink()
+    table, link = Links(ME, bool, timeout_seconds=10), FakeLink(open_streams=1)
     table.add(LinkEntry(link, PEER, Traffic.SHARDS, Medium.TCP, "", ME))
     sweep(table, *range(8))
     assert link.pings == 0
@@ -167,3 +168,21 @@ def test_a_longer_peer_timeout_delays_the_keepalive_and_the_end_of_a_connection(
     assert (link.is_up, link.pings) == (True, 17)
     sweep(table, *range(25, 69))
     assert not link.is_up
+
+
+def test_an_idle_connection_gets_a_keepalive_before_a_firewall_forgets_it():
+    table, links = make(calls=ME)
+    assert table.find_next_work() == 20
+    sweep(table, *range(20))
+    assert links["calls"].pings == 0
+    sweep(table, *range(20, 25))
+    assert links["calls"].reason == "the connection has timed out"
+
+
+@pytest.mark.parametrize(("now", "are_kept"), [(0.5, True), (10, False)])
+def test_a_peer_that_dials_again_has_lost_its_idle_connections(now, are_kept):
+    """Two nodes that dial each other at the same time have not."""
+    table, links = make(calls=ME, shards=ME)
+    new = LinkEntry(FakeLink(heard_at=now), PEER, Traffic.CALLS, Medium.QUIC, "", PEER)
+    table.close_forgotten(new, now)
+    assert {link.is_up for link in links.values()} == {are_kept}

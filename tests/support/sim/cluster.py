@@ -61,6 +61,7 @@ class Process:
             nursery=nursery, settings=world.settings,
         )  # fmt: skip
         self.store, self.peers = self.core.store, self.core.peers
+        world.network.on_disconnect[node] = self.peers.stay_alert
         for drive in self.find_drives():
             self.add_drive(drive)
 

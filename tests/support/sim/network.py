@@ -353,6 +353,7 @@ class SimNetwork:
         self.uplinks: dict[NodeId, Port] = {}
         self.downlinks: dict[NodeId, Port] = {}
         self.duplicates = self.resets = 0
+        self.on_disconnect = {}  # by node; see PeerTransport
 
     def transport(self, node: NodeId) -> "SimTransport":
         return SimTransport(self, node)
@@ -424,6 +425,9 @@ class SimNetwork:
         for pair, connection in sorted(self._connections.items()):
             if node in pair:
                 connection.break_off()
+        for other, notify in sorted(self.on_disconnect.items()):
+            if other != node:
+                notify()
 
     def maybe_reset(self, link: Link, stream: SimStream) -> None:
         if link.settings.reset and self.rng.random() < link.settings.reset:

@@ -148,6 +148,7 @@ class Incarnation:
             ),
         )  # fmt: skip
         self.store = self.core.store
+        world.network.on_disconnect[node] = self.core.peers.stay_alert
         for drive in world.drives_on(node):
             drive.on_activity = self.core.activity.note
 
