@@ -5,7 +5,6 @@ from functools import partial
 
 import trio
 
-from cluster.base.activity import Activity
 from cluster.base.errors import CorruptError, NotFoundError
 from cluster.objects.model import (
     NULL_VERSION,
@@ -68,7 +67,7 @@ class TierWorld(ClientWorld):
             list_tiers=list_tiers,
             is_mine=lambda _: True,
             may_delete=lambda: True,
-            activity=Activity(),
+            activity=process.core.activity,
             wait_running=trio.lowlevel.checkpoint,
         )
 

@@ -151,7 +151,7 @@ class Rebalancer:
         self._absences = Absences()
         self._idle = trio.CancelScope()
         self._new_drives = _NewDrives()
-        self._measured_at = -math.inf
+        self._measure_at = -math.inf  # when the drives are next due to be measured
         # The last finding that overdue drives cannot be replaced, its time, and the drives that were listed then.
         self._refusal: RebuildRefused | None = None
         self._refused_at = -math.inf
@@ -171,7 +171,8 @@ class Rebalancer:
             is_spreader_waiting = await spreader.step()
             with trio.CancelScope() as self._idle:
                 if not is_waiting and not is_spreader_waiting:
-                    await watch.rest()
+                    with trio.move_on_at(self._measure_at if self.is_acting else math.inf):
+                        await watch.rest()
                 await self._agreement.wait_for(layout.epoch + 1, _CHECK_SECONDS)
             # The requests that an epoch has interrupted can finish meanwhile.
             await trio.sleep(_CHECK_SECONDS / 10)
@@ -285,12 +286,12 @@ class Rebalancer:
         """
         now = trio.current_time()
         urgent, optional = self._find_drives_to_list(layout, now)
-        is_measurement_due = now >= self._measured_at + _MEASURE_SECONDS
+        is_measurement_due = now >= self._measure_at
         if not (urgent or optional or self._has_dropped_drives(layout) or is_measurement_due):
             return
         await probe_retired_drives(layout, self._drives)
         inventory = await self.take_inventory()
-        self._measured_at = now
+        self._measure_at = now + _MEASURE_SECONDS
         entries = inventory.entries()
         optional_entries = [entry for entry in entries if entry.ref in optional]
         if await self._needs_consent(layout, inventory, optional_entries):
