@@ -17,6 +17,7 @@ from cluster.layout.partitions import DriveRef
 from cluster.layout.quorum import Electorate, Group
 from cluster.objects.model import Versioning
 from cluster.register.age_rule import Limits
+from cluster.register.keys import object_row
 from cluster.topology.changes.forced_recovery import resume_gc
 from cluster.topology.changes.members import change_node
 from cluster.topology.changes.positions import PositionRef, begin_replacement
@@ -254,11 +255,15 @@ async def replaced_while_away(rng, trace, *, is_older, holders):
         world.layout = world.core.layout
         world.start(NEW_NODE)
         new = DriveRef(spare.drive_id, NEW_NODE)
-        await world.propose(
-            partial(begin_replacement, target=PositionRef(0, 1), new=new, force=True)
+        # The rebalancer splits the partition when it gets new drives, so the body may be in any of the parts.
+        find_partition = partial(
+            world.core.store.context.partition_for, object_row(world.bucket.bucket_id, b"k")
         )
+        target = PositionRef(find_partition(), 1)
+        await world.propose(partial(begin_replacement, target=target, new=new, force=True))
         await trio.sleep(60)
-        position = world.core.layout.partitions[0].positions[1]
+        position = world.core.layout.partition(find_partition()).positions[1]
+        assert position.drive == spare.drive_id
         assert position.voting
         assert (position.previous is not None) == (len(holders) >= 2)
 
