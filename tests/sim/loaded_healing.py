@@ -77,7 +77,17 @@ async def recode(world, count, size):
 
 
 def heal(
-    begin, rates, *, count=12, size=MIB, readers=0, writers=0, after=0, budget=64 * MIB, limit=300
+    begin,
+    rates,
+    *,
+    count=12,
+    size=MIB,
+    readers=0,
+    writers=0,
+    after=0,
+    budget=64 * MIB,
+    limit=300,
+    seed=1,
 ):
     """Runs the work of `begin` on `count` objects, for at most `limit` seconds.
 
@@ -128,5 +138,5 @@ def heal(
         registers=RegisterSettings(slow_seconds=60),
         objects=ObjectSettings(buffer_budget=budget),
     )
-    simulate(scripted_scenario(plan, work, 1), seed=1)
+    simulate(scripted_scenario(plan, work, 1), seed=seed)
     return outcome

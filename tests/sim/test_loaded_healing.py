@@ -27,17 +27,17 @@ def test_recoding_waits_for_the_shards_behind_a_slow_link():
 
 
 @pytest.mark.long
-def test_a_move_over_a_slow_link_copies_shards_instead_of_rebuilding_them():
+@pytest.mark.parametrize("seed", [1, 4])
+def test_a_move_over_a_slow_link_copies_shards_instead_of_rebuilding_them(seed):
     """A node gives up its first copy over a slow link, because it has yet to learn how long one takes.
 
     That costs the abandoned shard, and the four from which it is rebuilt. No later copy may be given up.
 
-    This is known not to hold if the node copies between its own drives at the same time, as it does with seed 4. Those
-    copies widen its window and shorten its patience, so that several copies share the slow link, and some are late.
+    That must also hold if the node makes fast copies between its own drives at the same time, as it does with seed 4.
     """
     shard_bytes = MIB
-    fast = heal(move, [6, 6, 6, 6], count=24, size=4 * shard_bytes, limit=240)
-    slow = heal(move, [6, 6, 6, 0.2], count=24, size=4 * shard_bytes, limit=240)
+    fast = heal(move, [6, 6, 6, 6], count=24, size=4 * shard_bytes, limit=240, seed=seed)
+    slow = heal(move, [6, 6, 6, 0.2], count=24, size=4 * shard_bytes, limit=240, seed=seed)
     assert fast.received_by_last > 3 * shard_bytes, "too few shards cross the slow link"
     assert slow.seconds < math.inf
     assert slow.sent - fast.sent < 6 * shard_bytes

@@ -76,6 +76,36 @@ class _Body:
         return [shard.header.position for shard in self.lost]
 
 
+class _SourcePace:
+    """What recent reads say about some sources: how long to wait for a chunk, and how many bytes may be in flight.
+
+    Both follow these reads, to fit any link and CPU (ADR 90).
+    """
+
+    def __init__(self, context: StoreContext, switch: BackgroundSwitch) -> None:
+        self._context = context
+        self._switch = switch
+        self.patience = Patience(context.settings.stall_seconds, factor=4, most_seconds=math.inf)
+        self.window = Window(self._limit_window)
+        self._delivered = DecayingSum(_WINDOW_SECONDS)  # bytes
+
+    def add(self, size: int, seconds: float) -> None:
+        """Records that a chunk of `size` bytes has arrived after `seconds`."""
+        self.patience.add(seconds)
+        self._delivered.add(size, trio.current_time())
+
+    def _limit_window(self) -> float:
+        """Returns how many bytes of chunks may be in flight.
+
+        That is what the sources have delivered in the last `_WINDOW_SECONDS`, but at least the fair share of background
+        work beside clients, and one chunk. It never exceeds half of the node's buffers.
+        """
+        context = self._context
+        measured = self._delivered.read(trio.current_time())
+        wanted = max(measured, self._switch.fair_bytes, context.layout().chunk)
+        return min(wanted, context.settings.buffer_budget // 2)
+
+
 class Rebuilder:
     """Rebuilds shards for one node. Concurrent calls share its threads and its limit on memory."""
 
@@ -86,21 +116,9 @@ class Rebuilder:
         self._readers = defaultdict[DriveId, FileThreads](FileThreads)
         self._coders = FileThreads(limit=_CODERS)
         self._admissions = defaultdict[Throttle, trio.StrictFIFOLock](trio.StrictFIFOLock)
-        # The wait for the cheapest source and the window follow recent reads, to fit any link and CPU (ADR 90).
-        self._patience = Patience(context.settings.stall_seconds, factor=4, most_seconds=math.inf)
-        self._delivered = DecayingSum(_WINDOW_SECONDS)  # bytes
-        self._memory = Window(self._limit_memory)
-
-    def _limit_memory(self) -> float:
-        """Returns how many bytes of chunks may be in flight.
-
-        That is what the sources have delivered in the last `_WINDOW_SECONDS`, but at least the fair share of background
-        work beside clients, and one chunk. It never exceeds half of the node's buffers.
-        """
-        context = self._context
-        measured = self._delivered.read(trio.current_time())
-        wanted = max(measured, self._switch.fair_bytes, context.layout().chunk)
-        return min(wanted, context.settings.buffer_budget // 2)
+        self._all_sources = _SourcePace(context, switch)
+        # Fast copies between this node's own drives must not set the pace of those that cross a slow link.
+        self._remote_copies = _SourcePace(context, switch)
 
     async def locate(
         self, bodies: Sequence[tuple[RowKey, Part, Collection[int]]]
@@ -175,7 +193,7 @@ class Rebuilder:
         async with AsyncExitStack() as held:
             async with self._admissions[throttle]:
                 await held.enter_async_context(throttle.repair_slot(size, size / piece.part.k))
-                await held.enter_async_context(self._memory.hold(size))
+                await held.enter_async_context(self._all_sources.window.hold(size))
                 await buffers.reserve(BACKGROUND, size)
                 held.callback(buffers.unreserve, BACKGROUND, size)
             yield
@@ -203,13 +221,27 @@ class Rebuilder:
             written.set()
 
     async def _obtain_blocks(self, body: _Body, piece: Piece) -> _Rebuilt:
-        """Returns the lost blocks of one chunk from the cheapest source that supplies them.
+        """Returns the lost blocks of one chunk, and records how long its source has taken."""
+        is_remote_copy = any(drive.cost for drive in _list_previous_drives(body.lost))
+        if is_remote_copy:
+            async with self._remote_copies.window.hold(piece.held_bytes):
+                rebuilt, seconds = await self._try_sources(body, piece, self._remote_copies)
+                self._remote_copies.add(piece.held_bytes, seconds)
+        else:
+            rebuilt, seconds = await self._try_sources(body, piece, self._all_sources)
+        self._all_sources.add(piece.held_bytes, seconds)
+        return rebuilt
+
+    async def _try_sources(
+        self, body: _Body, piece: Piece, pace: _SourcePace
+    ) -> tuple[_Rebuilt, float]:
+        """Returns the lost blocks of one chunk from the cheapest source that supplies them, and its time in seconds.
 
         It first tries to copy them from the previous drives, then to compute them from this node's shard files, and
-        finally to compute them from any drives. Only the duration of the attempt that succeeds is recorded.
+        finally to compute them from any drives.
         """
         begun = trio.current_time()
-        rebuilt = await _copy_from_previous(piece, body.lost, body.digests, self._patience.seconds)
+        rebuilt = await _copy_from_previous(piece, body.lost, body.digests, pace.patience.seconds)
         if rebuilt is None:
             begun = trio.current_time()
             rebuilt = await self._compute_locally(body, piece)
@@ -218,9 +250,7 @@ class Rebuilder:
             rebuilt = await _compute_from_any_drives(
                 self._context, body.owner, piece, body.positions, body.digests
             )
-        self._patience.add(trio.current_time() - begun)
-        self._delivered.add(piece.held_bytes, trio.current_time())
-        return rebuilt
+        return rebuilt, trio.current_time() - begun
 
     async def _compute_locally(self, body: _Body, piece: Piece) -> _Rebuilt | None:
         """Computes the lost blocks from this node's shard files, or returns None if ChunkRead must be used."""
@@ -246,7 +276,7 @@ class Rebuilder:
                 blocks_read[position] = blocks
 
         with suppress(DriveError):
-            with trio.move_on_after(self._patience.seconds):
+            with trio.move_on_after(self._all_sources.patience.seconds):
                 await run_together(
                     *(partial(read, index, position) for index, position in enumerate(shards))
                 )
@@ -272,11 +302,8 @@ async def _copy_from_previous(
     piece: Piece, lost: Sequence[_ShardToRebuild], digests: bytes | None, seconds: float
 ) -> _Rebuilt | None:
     """Reads the blocks from the previous drives of their positions, or returns None if one fails or is late."""
-    previous_drives = [
-        shard.drive.previous for shard in lost if isinstance(shard.drive, SucceedingDrive)
-    ]
-    all_answer = all(drive.state in ANSWERING for drive in previous_drives)
-    if len(previous_drives) < len(lost) or not all_answer:
+    previous_drives = _list_previous_drives(lost)
+    if not previous_drives:
         return None
     lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
     with suppress(DriveError), trio.move_on_after(seconds):
@@ -290,6 +317,13 @@ async def _copy_from_previous(
             ]
             return blocks, digests
     return None
+
+
+def _list_previous_drives(lost: Sequence[_ShardToRebuild]) -> list[Drive]:
+    """Returns the drive from which each shard can be copied, or none at all unless each has one that is in service."""
+    drives = [shard.drive.previous for shard in lost if isinstance(shard.drive, SucceedingDrive)]
+    all_answer = all(drive.state in ANSWERING for drive in drives)
+    return drives if all_answer and len(drives) == len(lost) else []
 
 
 def _list_local_sources(
