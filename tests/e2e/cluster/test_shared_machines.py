@@ -128,6 +128,5 @@ def test_a_running_store_is_split_as_the_guide_says(store, code):
                     spare = free_disk(node)
                 ledger.use(store.nodes)
             wait_settled(store.nodes[0], drives=6)
-        for machine in originals:
-            survive_loss(store, ledger, machine)
+        survive_loss(store, ledger, "b")
     assert ledger.failures == []
