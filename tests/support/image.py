@@ -1,6 +1,6 @@
 """Builds deploy/Containerfile with buildah, which needs root, but neither a container engine nor a registry.
 
-The base is a minimal Debian from debootstrap, in place of debian:bookworm-slim. Layers are kept in .cache/image, so
+The base is a minimal Debian from debootstrap, in place of debian:trixie-slim. Layers are kept in .cache/image, so
 only the first build takes minutes.
 """
 
@@ -22,7 +22,8 @@ import pytest
 from tests.support.checkout import ROOT
 
 _STORAGE = (ROOT / ".cache").resolve() / "image"
-_BASE = "localhost/base"
+_RELEASE = "trixie"
+_BASE = f"localhost/{_RELEASE}"
 _AUTHORITIES = "/run/authorities.pem"  # those of this machine, which may reach PyPI through a proxy
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -91,7 +92,7 @@ def save_pause_image(archive: Path, name: str) -> None:
 def _make_base() -> None:
     with tempfile.TemporaryDirectory(dir=_STORAGE) as scratch:
         files = Path(scratch, "files")
-        _run("debootstrap", "--variant=minbase", "bookworm", str(files))
+        _run("debootstrap", "--variant=minbase", _RELEASE, str(files))
         (files / "etc/pip.conf").write_text(f"[global]\ncert = {_AUTHORITIES}\n")
         name = _buildah("from", "scratch")
         _buildah("add", name, str(files), "/")
