@@ -8,8 +8,9 @@ import pytest
 import trio
 
 from cluster.topology.changes.members import change_node
+from ext.kubernetes.machines import list_candidates
 from ext.kubernetes.pods import Pod
-from ext.kubernetes.verdicts import Verdicts, list_candidates
+from ext.kubernetes.verdicts import Verdicts
 from tests.sim.reading import read
 from tests.sim.timed_puts import THREE, run
 from tests.support.sim.content import put_request
@@ -38,12 +39,12 @@ def test_a_node_that_is_down_can_be_spared_only_while_the_others_suffice():
         world.crash(world.nodes[2])
         await trio.sleep(15)
         assert "too few drives" in await verdicts.explain_refusal(pods, names)
-        assert await verdicts.find_spare(names) == names[2]
+        assert await verdicts.find_spare(verdicts.group(names)) == (names[2],)
         assert verdicts.list_names()[0] == names[2]
 
         world.crash(world.nodes[1])
         await trio.sleep(15)
-        assert await verdicts.find_spare(names) is None
+        assert await verdicts.find_spare(verdicts.group(names)) is None
 
     run(work, THREE)
 
@@ -60,7 +61,7 @@ def test_a_node_is_needed_until_another_has_the_shards_that_it_missed():
             await store.put(bucket, key, put_request((1, SIZE), Random(1)))
         world.start(world.nodes[2])
         with trio.fail_after(120):
-            while await verdicts.explain_need(names, names):  # noqa: ASYNC110
+            while await verdicts.explain_need(verdicts.group(names), names):  # noqa: ASYNC110
                 await trio.sleep(0.01)
         world.crash(world.nodes[1])
         for key in keys:
@@ -75,4 +76,5 @@ def test_a_node_is_needed_until_another_has_the_shards_that_it_missed():
 )
 def test_no_ready_pod_is_let_go_while_another_is_unavailable(change, candidates):
     first, second = (Pod(name=name, is_ready=True) for name in "ab")
-    assert list_candidates([first, attrs.evolve(second, **change)]) == candidates
+    found = list_candidates([first, attrs.evolve(second, **change)], [("a",), ("b",)])
+    assert found == [(name,) for name in candidates]
