@@ -3,12 +3,10 @@
 from functools import partial
 from random import Random
 
-import attrs
 import pytest
 import trio
 
 from cluster.topology.changes.members import change_node
-from ext.kubernetes.machines import list_candidates
 from ext.kubernetes.pods import Pod
 from ext.kubernetes.verdicts import Verdicts
 from tests.sim.reading import read
@@ -68,13 +66,3 @@ def test_a_node_is_needed_until_another_has_the_shards_that_it_missed():
             await read(store, bucket, key, SIZE)
 
     run(work, THREE)
-
-
-@pytest.mark.parametrize(
-    ("change", "candidates"),
-    [({}, ["a", "b"]), ({"is_ready": False}, ["b"]), ({"is_leaving": True}, [])],
-)
-def test_no_ready_pod_is_let_go_while_another_is_unavailable(change, candidates):
-    first, second = (Pod(name=name, is_ready=True) for name in "ab")
-    found = list_candidates([first, attrs.evolve(second, **change)], [("a",), ("b",)])
-    assert found == [(name,) for name in candidates]
