@@ -21,7 +21,7 @@ CAPS = {
     "documented queues": 14,
     "documented caches": 16,
     "documented timers": 22,
-    "loops of tasks": 74,
+    "loops of tasks": 73,
     "threads": 9,
     "tickers": 2,
     "channels": 8,

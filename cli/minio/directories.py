@@ -17,9 +17,8 @@ from ext.minio.launch.volumes import inspect_bucket_directories
 
 # The volume is polled, because inotify misses what the host does to one that it shares with a virtual machine.
 _POLL_SECONDS = 1.0
-_ALERT_SECONDS = (
-    60.0  # for this long after the start or a new bucket; later polls wait for the beat
-)
+# That interval holds for this long after the start or a new bucket. Later polls wait for the beat.
+_ALERT_SECONDS = 60.0
 
 
 class NewDirectories:

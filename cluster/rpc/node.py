@@ -68,9 +68,7 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     on_still_down: Callable[[], None] = lambda: None  # called at each turn while a peer is down
     is_told: Callable[[NodeId], bool] = lambda _: False  # see PeerMonitor
     on_news: Callable[[], None] = lambda: None  # likewise; also called if a drive's state changes
-    on_commits: Callable[[], None] = lambda: (
-        None
-    )  # a pong shows that the peer's drives have written
+    on_commits: Callable[[], None] = lambda: None  # a pong shows new commits
 
 
 class PeerView(msgspec.Struct, frozen=True, array_like=True):

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 import msgspec
 import trio
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.ids import DriveId
 from cluster.base.meters import GaugeMeter
 from cluster.base.supervision import Emit
@@ -141,8 +142,10 @@ class EvictionGuard:
         """Waits for the next round, which begins at once if a drive has failed or returned."""
         core = self._node.core
         seconds = max(_ROUND_SECONDS, len(core.layout.nodes)) * core.runtime.rng.uniform(1, 1.5)
+        activity = ActivityWatch(core.activity)
         with trio.move_on_after(max(seconds, least_seconds)):
-            while core.layout_drives.find_down() == self._down:  # noqa: ASYNC110 - remote drives have no event
+            while core.layout_drives.find_down() == self._down:
+                await activity.rest()
                 await trio.sleep(_POLL_SECONDS)
         self._down = core.layout_drives.find_down()
 

@@ -14,6 +14,7 @@ from cryptography import x509
 from cluster.base.errors import ConfigError
 from cluster.base.memory_files import memory_file
 from cluster.base.meters import GaugeMeter
+from cluster.base.wakeups import seconds_to_beat
 
 _POLL_SECONDS = 10.0  # between checks of the certificate files
 _WARN_DAYS = 14
@@ -98,7 +99,7 @@ class Certificate:
             if days_left < _WARN_DAYS and warned != today.date():
                 warned = today.date()
                 self._emit(CertificateExpires(str(self._certificate), days_left))
-            await trio.sleep(_POLL_SECONDS)
+            await trio.sleep(seconds_to_beat(_POLL_SECONDS))
             async with self._reading:
                 await trio.to_thread.run_sync(self._refresh, abandon_on_cancel=True)
 
