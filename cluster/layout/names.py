@@ -6,6 +6,8 @@ stored name, so the display name adds a suffix where necessary:
     store1              the only node with that name
     store1:9101         one of several, distinguished by its peer port
     store1#2561796458   one of several with the same port, distinguished by its node id
+
+A node also gets a suffix if another node runs on a machine of that name. The bare name then means the whole machine.
 """
 
 import re
@@ -44,11 +46,12 @@ def node_names(nodes: Sequence[NodeEntry]) -> NodeNames:
     named = [entry for entry in nodes if entry.name]
     with_name = Counter(entry.name for entry in named)
     with_port = Counter((entry.name, _split(entry.address)[1]) for entry in named)
+    machines = {entry.machine for entry in nodes if entry.machine != entry.name}
     names = NodeNames()
     for entry in named:
         name = entry.name
         port = _split(entry.address)[1]
-        if with_name[name] > 1:
+        if with_name[name] > 1 or name in machines:
             name += f":{port}" if port and with_port[name, port] == 1 else f"#{entry.node}"
         names[entry.node] = name
     return names
@@ -90,6 +93,9 @@ def find_node(layout: _Layout, text: str) -> list[NodeEntry]:
         for entry in layout.nodes
         if text in {names[entry.node], str(entry.node), entry.address}
     ]
+    on_machine = [entry for entry in layout.nodes if entry.machine == text]
+    if text and on_machine and not matches:
+        return on_machine
     if not matches:  # unlike those above, a stored name or a host may belong to several nodes
         matches = [
             entry for entry in layout.nodes if text in {entry.name, _split(entry.address)[0]}
@@ -99,8 +105,6 @@ def find_node(layout: _Layout, text: str) -> list[NodeEntry]:
     if text and matches:
         listed = ", ".join(names[entry.node] for entry in matches)
         raise ConfigError(f"{text} matches several nodes ({listed}): use one of these names")
-    if text and (on_machine := [entry for entry in layout.nodes if entry.machine == text]):
-        return on_machine
     raise NotFoundError("node", f"{text} (`storectl node list` shows the nodes)")
 
 

@@ -46,6 +46,18 @@ def test_an_ambiguous_name_is_refused_with_the_choices(text: str) -> None:
         find_node(LAYOUT, text)
 
 
+@pytest.mark.parametrize("second_name", ["host-b", "host"])
+def test_the_name_of_a_machine_means_all_its_nodes_even_if_one_has_that_name(
+    second_name: str,
+) -> None:
+    first = NodeEntry(NodeId(1), "10.0.0.1:7000", name="host", machine="host")
+    second = NodeEntry(NodeId(2), "10.0.0.1:7100", name=second_name, machine="host")
+    assert node_names([first])[first.node] == "host"
+    layout = replace(LAYOUT, nodes=(first, second))
+    assert find_node(layout, "host") == [first, second]
+    assert find_node(layout, "host:7000") == [first]
+
+
 @pytest.mark.parametrize("text", ["", "9", "alon"])
 def test_an_unknown_name_is_refused(text: str) -> None:
     with pytest.raises(NotFoundError, match="node list"):
@@ -56,7 +68,7 @@ _ENTRIES = st.builds(
     NodeEntry,
     node=st.integers(1, 20),
     address=st.sampled_from(["", "x:1", "x:2", "y:1"]),
-    machine=st.sampled_from(["", "m", "n"]),
+    machine=st.sampled_from(["", "m", "a"]),
     name=st.sampled_from(["", "a", "b"]),
 )
 
