@@ -19,7 +19,7 @@ _QUIET_PERIOD_SECONDS = 10.0
 _RESTING_CORES = 0.02  # what a gateway may use for its heartbeats
 
 
-class Demand:
+class GatewayDemand:
     """Whether a node's load needs gateways. It has no timer, because its callers bring it up to date."""
 
     def __init__(

@@ -278,15 +278,18 @@ class _Gateway:
             self._log.configure(config)
             self._recorder.configure(config)
             await self._front_end.configure(config)
-        has_clients = self._shared.connections.for_process(self._number).own > 0
-        has_dedicated = self._network is not None and self._network.serves_dedicated
         is_starting = not self._has_reached_peers  # so it has no client that it could fail
         is_ready = (report.is_ready or is_starting) and not update.process.refusal
         return ProcessReport(
             view=replace(report, is_ready=is_ready),
             cpu_seconds=time.process_time(),
-            has_connections=has_clients or has_dedicated,
+            is_dispensable=is_ready and self._has_nothing_left(),
         )
+
+    def _has_nothing_left(self) -> bool:
+        has_clients = self._shared.connections.for_process(self._number).own > 0
+        has_dedicated = self._network is not None and self._network.serves_dedicated
+        return not has_clients and not has_dedicated and self._recorder.is_settled
 
     def _follow_demand(self) -> None:
         """Takes clients while the node wants that, but not before this process serves them as well as the others."""

@@ -13,7 +13,7 @@ import attrs
 import msgspec
 import trio
 
-from cli.serve.demand import Demand
+from cli.serve.demand import GatewayDemand
 from cli.serve.front_end import FrontEnd
 from cli.serve.runtime import SystemRuntime
 from cli.serve.shared_state import SharedState
@@ -47,8 +47,8 @@ from s3.http.connection_counts import ConnectionCounts
 
 _RETRY_SECONDS = 1.0  # restart delay for a gateway that exited before it ever answered
 _EXIT_SECONDS = 3.0  # time for a gateway to exit after its grace period for requests
-# A gateway that is no longer needed exits this long after its last connection. By then it has finished the work that
-# outlives a request, and its meters have been read.
+# A gateway that is no longer needed exits when it has been dispensable for this long. By then it has finished the work
+# that outlives a request, and its meters have been read.
 _LINGER_SECONDS = 30.0
 _RELIEVING_GATEWAYS = 2  # with fewer, the storage process has time for its share of the clients
 _Request = GatewayRequest | FileRequests | ListShardLinks
@@ -117,7 +117,7 @@ class _Gateway:
     channel: GatewayChannel
     counts: ConnectionCounts
     is_successor: bool  # it replaces one that has died
-    needed_at: float  # when it was last wanted, or had a connection
+    needed_at: float  # when it was last wanted, or not dispensable
     reported_at: float
     cpu_seconds: float = 0.0  # in that report
     has_answered: trio.Event = attrs.field(factory=trio.Event)
@@ -157,7 +157,7 @@ class GatewayPool:
             deque()
         )  # one for each gateway that accepts clients
         self._unneeded = trio.lowlevel.ParkingLot()  # where the tasks of absent gateways wait
-        self.demand = Demand(
+        self.demand = GatewayDemand(
             now=trio.current_time,
             cpu_seconds=time.process_time,
             count_requests=shared.connections.count_busy,
@@ -303,7 +303,7 @@ class GatewayPool:
         )
         gateway.cpu_seconds = report.cpu_seconds
         gateway.reported_at = now
-        if self.demand.is_high or report.has_connections:
+        if self.demand.is_high or not report.is_dispensable:
             gateway.needed_at = now
         elif now - gateway.needed_at >= _LINGER_SECONDS:
             gateway.is_dismissed = True

@@ -106,6 +106,11 @@ class AuditQueue:
         if not self._has_work.is_set():
             self._has_work.set()
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no record is waiting."""
+        return not self._waiting
+
     def stop(self) -> None:
         """Makes the thread end when it has delivered everything, or at its next failure."""
         self._is_closing.set()
@@ -234,6 +239,11 @@ class AuditLog:
         line = _encoder.encode(record) + b"\n"
         for queue in self._queues.values():
             queue.put(line)
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the end of this process would lose no record, and no knowledge of lost ones."""
+        return all(queue.is_empty and not queue.lost for queue in self._queues.values())
 
     def list_problems(self) -> list[str]:
         """See CheckAuditLog."""

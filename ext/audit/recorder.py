@@ -63,6 +63,11 @@ class Recorder:
         )
         self.recent.add("log", record, self._runtime.steady_ms())
 
+    @property
+    def is_settled(self) -> bool:
+        """See AuditLog."""
+        return self._audit.is_settled
+
     def close(self) -> None:
         """Flushes the audit log, waiting only briefly for a target that is slow."""
         self._audit.close()

@@ -89,7 +89,8 @@ class ProcessReport(msgspec.Struct, frozen=True, kw_only=True):
 
     view: GatewayReport
     cpu_seconds: float  # since its start
-    has_connections: bool  # of clients, or dedicated ones that it has accepted
+    # It serves no connection, holds no audit record, and has the quorum to store what else it has buffered.
+    is_dispensable: bool
 
 
 HealthCheckName: TypeAlias = Literal["ready", "can_write", "can_read", "can_stop", "is_declared"]

@@ -2,20 +2,20 @@
 
 import pytest
 
-from cli.serve.demand import MANY_REQUESTS, QUIET_SECONDS, Demand
+from cli.serve.demand import MANY_REQUESTS, QUIET_SECONDS, GatewayDemand
 
 STEP_SECONDS = 0.05
 
 
 class Node:
-    """A Demand with clocks that the test advances."""
+    """A GatewayDemand with clocks that the test advances."""
 
     def __init__(self):
         self.now = 0.0
         self.cpu_seconds = 0.0
         self.requests = 0
         self.changes = []
-        self.demand = Demand(
+        self.demand = GatewayDemand(
             now=lambda: self.now,
             cpu_seconds=lambda: self.cpu_seconds,
             count_requests=lambda: self.requests,

@@ -15,6 +15,7 @@ from tests.support.e2e.cluster import Place, running_cluster
 from tests.support.e2e.gateways import gateways_of, start_gateways
 from tests.support.e2e.node import running_node
 from tests.support.e2e.process_usage import tcp_connections
+from tests.support.notifications.receivers import Receiver
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
@@ -117,3 +118,22 @@ def test_a_gateway_outlives_the_others_until_its_slow_upload_has_ended(tmp_path)
             assert response.getheader("Connection") == "close"
         block_until(lambda: not gateways_of(node))
         assert client.ask("GET", "/some/slow")[2] == body
+
+
+@pytest.mark.long
+def test_a_gateway_stays_until_it_has_delivered_its_audit_records(tmp_path):
+    with (
+        Receiver(lambda _: 503, read_key=bytes.decode) as hook,
+        running_node(
+            tmp_path,
+            drives=1,
+            arguments=("--workers=3",),
+            settings={"STORECTL_AUDIT_WEBHOOK": hook.url},
+        ) as node,
+    ):
+        create_bucket(node)
+        block_until(lambda: len(gateways_of(node)) < 2, 2 * QUIET_SECONDS)
+        hook.answer = lambda _: 200
+        block_until(lambda: not gateways_of(node))
+        assert any(b"CreateBucket" in post.body for post in hook.accepted)
+        assert "AuditRecordsLost" not in node.log.read_text()

@@ -40,7 +40,12 @@ class Post(NamedTuple):
 class Receiver:
     """A webhook. `answer` returns the status for the key of a message. `accepted` are the requests that got 200."""
 
-    def __init__(self, answer: Callable[[str], int] = lambda _: 200, tls: Path | None = None):
+    def __init__(
+        self,
+        answer: Callable[[str], int] = lambda _: 200,
+        tls: Path | None = None,
+        read_key: Callable[[bytes], str] = key_in,
+    ):
         self.answer, self.accepted = answer, list[Post]()
         receiver = self
 
@@ -49,7 +54,7 @@ class Receiver:
 
             def do_POST(self):
                 body = self.rfile.read(int(self.headers["content-length"]))
-                status = receiver.answer(key_in(body))
+                status = receiver.answer(read_key(body))
                 if status == 200:
                     headers = {name.lower(): value for name, value in self.headers.items()}
                     receiver.accepted.append(Post(self.path, headers, body))
