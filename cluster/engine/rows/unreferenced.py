@@ -46,6 +46,7 @@ _STEP_PAGES = 32
 _STEP_SECONDS = 0.25
 _PAUSE_FACTOR = 10
 _SPILLS_READ = 64  # spill registers read per key for one page of bodies
+_LAST_MS = (1 << 48) - 1  # the latest time that a data id can have
 _SOON_MS = 60_000  # a version is usually committed within this time of its data
 
 
@@ -212,7 +213,7 @@ class UnreferencedShards:
 
 def _first_id_at(hybrid_ms: int) -> DataId:
     """Returns the smallest data id that can be created at a hybrid time. An id begins with its time of creation."""
-    return DataId(hybrid_ms.to_bytes(6, "big") + bytes(10))
+    return DataId(min(hybrid_ms, _LAST_MS).to_bytes(6, "big") + bytes(10))
 
 
 def _find_page_end(after: DataId, last: DataId, index: IndexReads) -> DataId:
