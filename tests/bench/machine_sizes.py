@@ -23,7 +23,7 @@ from tests.bench.core import GIB, KIB, MIB
 from tests.bench.minio import fresh_minio
 from tests.bench.paired import check_out
 from tests.support.e2e.client import client_of
-from tests.support.e2e.gateways import gateways_of, start_gateways
+from tests.support.e2e.gateways import gateways_of
 from tests.support.e2e.process_usage import (
     cpu_seconds,
     exact_cpu_seconds,
@@ -119,11 +119,15 @@ def _measure_cpu_percent(stores):
 
 
 def _ceiling(bench, former, *, is_ours_first):
-    """Three machines with four drives each. Three nodes have three gateways each, and twelve have two."""
+    """Three machines with four drives each. Three nodes have three gateways each.
+
+    Twelve nodes have none, because two cores cannot run that many processes. Their storage processes also serve the
+    clients, so their ceiling is understated.
+    """
     stores = {
         "three": lambda: bench.fresh_cluster(2 * GIB, drives=12, workers=4),
         "1.3": lambda: former.fresh_cluster(2 * GIB, drives=12, workers=3),
-        "twelve": lambda: bench.fresh_cluster(2 * GIB, drives=12, nodes=12, workers=3),
+        "twelve": lambda: bench.fresh_cluster(2 * GIB, drives=12, nodes=12),
     }
     ceilings = {}
     for name in stores if is_ours_first else reversed(stores):
@@ -141,15 +145,17 @@ def _ceiling(bench, former, *, is_ours_first):
 def _measure_ceilings(store):
     """Returns the ceiling in requests per second for each size."""
     nodes = [store.node, *store.peers]
-    processes = [find_children(node.process.pid)[STORAGE_NAME] for node in nodes]
-    for pid in processes:
-        os.setpriority(os.PRIO_PROCESS, pid, _STORAGE_NICENESS)
+    processes = []
+    for node in nodes:
+        storage = find_children(node.process.pid).get(STORAGE_NAME)
+        if storage is not None:
+            os.setpriority(os.PRIO_PROCESS, storage, _STORAGE_NICENESS)
+        processes.append(storage or node.process.pid)
+    time.sleep(_CEILING_SECONDS / 2)  # for the work that follows the start
+    _, *fixed = _measure_cores(processes, lambda: _trickle(nodes))
     ceilings = {}
     for title, size in _CEILING_SIZES.items():
-        for node in nodes:
-            start_gateways(node)
         store.put_many(f"warm-{size}-", 3 * _CEILING_CLIENTS, size, _CEILING_CLIENTS)
-        _, *fixed = _measure_cores(processes, lambda: _trickle(nodes))
         batches = _sign_puts(store, size)
         measured, *busy = _measure_cores(
             processes, lambda batches=batches: store.measure(batches, seconds=_CEILING_SECONDS)
@@ -175,7 +181,7 @@ def _sign_puts(store, size):
 
 
 def _trickle(nodes):
-    """Sends just enough requests to keep the heartbeats at their pace, whose cost does not grow with the load."""
+    """Sends a rare request to each node. What the store then costs does not grow with the load."""
     deadline = time.monotonic() + _CEILING_SECONDS / 2
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(client_of(node)) for node in nodes]
