@@ -15,7 +15,7 @@ from cluster.base.wakeups import seconds_to_beat
 LONGEST_REST_SECONDS = 60.0  # the safety net; at this interval, all tasks run a round in any case
 
 
-class Activity:
+class ActivitySignal:
     """The signal that background work may have arisen. Use it only on the Trio thread.
 
     Attributes:
@@ -41,7 +41,7 @@ class Activity:
 class ActivityWatch:
     """The view that one task has of the activity. Create it before the task's first round."""
 
-    def __init__(self, activity: Activity) -> None:
+    def __init__(self, activity: ActivitySignal) -> None:
         self._activity = activity
         self._noted = activity.next_event()
 

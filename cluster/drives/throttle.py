@@ -15,7 +15,7 @@ import attrs
 import msgspec
 import trio
 
-from cluster.base.activity import Activity
+from cluster.base.activity import ActivitySignal
 from cluster.base.ids import DriveId
 from cluster.drives.scrub_window import ScrubWindow
 from cluster.drives.window import Window
@@ -119,7 +119,7 @@ class BackgroundSwitch:
     def __init__(self, settings: BackgroundSettings | None = None) -> None:
         self.settings = settings
         self.count_waiting: Callable[[], float] = lambda: 0.0
-        self.activity = Activity()
+        self.activity = ActivitySignal()
         self._changed = trio.Event()
         self._throttles: dict[DriveId | None, Throttle] = {}
         # All drives of a node share one interpreter, so the work of many must not add up while clients are active.

@@ -8,7 +8,7 @@ from weakref import WeakKeyDictionary
 import attrs
 import trio
 
-from cluster.base.activity import Activity, ActivityWatch
+from cluster.base.activity import ActivitySignal, ActivityWatch
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.base.supervision import Emit, keep_running
 from cluster.drives.drive import VOTING, DriveStatus
@@ -50,7 +50,7 @@ class ChangeFeed(SubscriberQueues):
         layout: Callable[[], Layout],
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         drive_statuses: Callable[[], Awaitable[Sequence[DriveStatus]]],
-        activity: Activity,
+        activity: ActivitySignal,
         emit: Emit,
         settings: FeedSettings | None = None,
     ) -> None:

@@ -11,7 +11,7 @@ import attrs
 import msgspec
 import trio
 
-from cluster.base.activity import Activity, ActivityWatch
+from cluster.base.activity import ActivitySignal, ActivityWatch
 from cluster.base.errors import ClusterError, CorruptError
 from cluster.base.ids import DataId, RowKey
 from cluster.base.supervision import keep_all_running
@@ -75,7 +75,7 @@ class TierWorker:
     list_tiers: Callable[[], Awaitable[Collection[str]]]
     is_mine: Callable[[int], bool]
     may_delete: Callable[[], bool]
-    activity: Activity
+    activity: ActivitySignal
     wait_running: Callable[[], Awaitable[None]]
     _busy: set[tuple[TaskQueue, DataId]] = attrs.field(init=False, factory=set)
 

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from cluster.base import activity
-from cluster.base.activity import Activity
+from cluster.base.activity import ActivitySignal
 from cluster.register.keys import object_row
 from cluster.rpc import messages as rpc
 from cluster.rpc.node import RemoteNode
@@ -114,5 +114,5 @@ def test_a_resting_node_repairs_without_the_safety_net(monkeypatch, fault):
 
 @pytest.mark.parametrize("fault", [miss_a_write, lose_a_shard])
 def test_the_safety_net_makes_up_for_missed_wakeups(monkeypatch, fault):
-    monkeypatch.setattr(Activity, "note", lambda _: None)
+    monkeypatch.setattr(ActivitySignal, "note", lambda _: None)
     simulate(scripted_scenario(PLAN, fault, 1), seed=1, limit=SETTLE_SECONDS + 70)

@@ -14,7 +14,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.base.activity import Activity, ActivityWatch
+from cluster.base.activity import ActivitySignal, ActivityWatch
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
@@ -176,7 +176,7 @@ class MoveRecorder:
         self,
         rebalancer: Rebalancer,
         registers: RegisterClient,
-        activity: Activity,
+        activity: ActivitySignal,
         runtime: Runtime,
     ) -> None:
         self._rebalancer = rebalancer

@@ -34,9 +34,15 @@ class Untouchable:
         raise AssertionError("it was called")
 
 
+class NoPeers:
+    async def wait_current(self):
+        return []
+
+
 class Node:
     import_status = ""
     core = Untouchable()
+    core.peers = NoPeers()
     core.gateways = GatewayGroup(Untouchable(), Untouchable())
 
     def __init__(self, directory, store=None):
@@ -78,15 +84,15 @@ async def greet(context, request):
 async def test_an_extension_adds_an_operation_but_cannot_replace_one():
     operations = node_operations([AdminOperation(GetGreeting, greet)])
     target = "/greeting?times=2&names=a&names=b"
-    assert await call_admin(None, "GET", target, operations=operations) == (
+    assert await call_admin(Node(None), "GET", target, operations=operations) == (
         200,
         {"text": "uid=7 a b a b"},
     )
     for query in ("times=x", "other=1", "names=%ff"):
-        assert (await call_admin(None, "GET", f"/greeting?{query}", operations=operations))[
+        assert (await call_admin(Node(None), "GET", f"/greeting?{query}", operations=operations))[
             0
         ] == 400
-    assert (await call_admin(None, "GET", target))[0] == 404
+    assert (await call_admin(Node(None), "GET", target))[0] == 404
     with pytest.raises(ConfigError, match="admin:ListDrives"):
         node_operations([AdminOperation(ListDrives, greet)])
 

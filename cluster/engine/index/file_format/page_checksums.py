@@ -14,7 +14,7 @@ import apsw
 
 from cluster.engine.index.sqlite import PAGE_BYTES, load_checksums
 
-_PAIR = struct.Struct("<II")
+_PAIR_BYTES = 8
 _WORD_MASK = 0xFFFFFFFF
 # The function takes only sizes that are powers of two, and this is the smallest that holds a frame.
 _PADDED_BYTES = 2 * PAGE_BYTES
@@ -40,9 +40,9 @@ def find_broken_links(chain: Sequence[Checksum], covered: Iterable[bytes]) -> li
     """
     parts: list[bytes | memoryview] = []
     for ((first, second), stored), words in zip(pairwise(chain), covered, strict=True):
-        padding = _ZEROS[len(words) + 2 * _PAIR.size :]
-        lead_in = _PAIR.pack(first, (second - first) & _WORD_MASK)
-        parts += padding, lead_in, words, _PAIR.pack(*stored)
+        padding = _ZEROS[len(words) + 2 * _PAIR_BYTES :]
+        lead_in = struct.pack("<II", first, (second - first) & _WORD_MASK)
+        parts += padding, lead_in, words, struct.pack("<II", *stored)
     return _find_bad_pieces(b"".join(parts), _PADDED_BYTES)
 
 

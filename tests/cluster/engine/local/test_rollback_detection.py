@@ -112,6 +112,7 @@ async def test_a_peer_remembers_what_every_drive_has_committed(pair):
             {"forgetful": forgetful, "sound": sound}[name].disk.index = index
         for drive in pair.bare:
             drive.crash()
+        pair.node.monitor.stay_alert()  # as when its connection ends
         await trio.sleep(2)
 
     early = copy.deepcopy(forgetful.disk.index)
@@ -138,6 +139,7 @@ async def test_a_rollback_is_detected_after_every_restart(pair):
         for _ in range(incarnation):
             again.crash()
         pair.bare[0] = again
+        pair.node.monitor.stay_alert()  # as when its connection ends
         await trio.sleep(2)
         assert again.state is DriveState.FAULTY
 

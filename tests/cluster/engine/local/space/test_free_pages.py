@@ -3,6 +3,7 @@
 import errno
 import os
 import threading
+from contextlib import suppress
 from random import Random
 
 import apsw
@@ -149,7 +150,8 @@ def test_steps_run_beside_a_writer_that_frees_and_reuses_pages(store):
     writer.start()
     try:
         while writer.is_alive():
-            store.drive.reclaim(0)
+            with suppress(apsw.BusyError):  # the writer is checkpointing, and a drive would retry
+                store.drive.reclaim(0)
     finally:
         writer.join()
     store.reclaim()
