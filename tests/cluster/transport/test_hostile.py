@@ -9,7 +9,7 @@ import trio
 import trio.lowlevel
 from hypothesis import given, strategies as st
 
-from cluster.transport.base import PeerDownError, Traffic
+from cluster.transport.base import NoAnswerError, PeerDownError, Traffic
 from cluster.transport.greeting import GreetingError, Hello, send_hello, unpack_hello
 from cluster.transport.mux.frames import (
     LINK_WINDOW,
@@ -134,6 +134,8 @@ async def test_handshakes_and_packets_that_were_damaged_do_no_harm():
                 entry.link.close("to shake hands again")
         relay.damage = 0.0
         assert heard
+        with suppress(NoAnswerError):  # this may join the last dial whose packets were damaged
+            await nodes.connect(Traffic.SHARDS)
         await nodes.connect(Traffic.SHARDS)
 
 
