@@ -39,6 +39,7 @@ _RESTING_SECONDS = 60
 _CEILING_SIZES = {"4 KiB": 4 * KIB, "1 MiB": MIB}
 _CEILING_CLIENTS = 48
 _CEILING_SECONDS = 10
+_TRICKLE_SECONDS = 0.5
 _STORAGE_NICENESS = 8  # so that requests queue there and share commits, as on a larger machine
 
 
@@ -181,13 +182,16 @@ def _sign_puts(store, size):
 
 
 def _trickle(nodes):
-    """Sends a rare request to each node. What the store then costs does not grow with the load."""
-    deadline = time.monotonic() + _CEILING_SECONDS / 2
+    """Sends a rare PUT to each node. What the store then costs does not grow with the load.
+
+    A read would not do, because the background tasks rest until something is written.
+    """
+    deadline = time.monotonic() + _CEILING_SECONDS
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(client_of(node)) for node in nodes]
         for client in itertools.cycle(clients):
-            assert client.ask("HEAD", "/bench/missing")[0] == 404
-            time.sleep(2 / len(nodes))
+            assert client.ask("PUT", "/bench/trickle", b"x")[0] == 200
+            time.sleep(_TRICKLE_SECONDS)
             if time.monotonic() > deadline:
                 return
 

@@ -1,5 +1,6 @@
 """Compares storectl with MinIO or with another commit. Both run in turn under the same load, with default settings."""
 
+import functools
 import json
 import os
 import statistics
@@ -167,7 +168,9 @@ def _run_loads(node, requests, *, quick):
     if "mixed-10m" in requests:
         count = 2 if quick else _MIXED.count
         node.put_many("mixed/", count, _MIXED.size, _MIXED.clients)
-        yield f"mixed {_MIXED.title}", node.mix("mixed/", count, _MIXED.size, _MIXED.clients)
+        mix = functools.partial(node.mix, "mixed/", count, _MIXED.size, _MIXED.clients)
+        mix()  # opens the connections and fills the caches, as the other loads do before they are measured
+        yield f"mixed {_MIXED.title}", mix()
 
 
 @attrs.frozen
