@@ -36,8 +36,8 @@ state:
   storageClass: ""
 
 persistence:
-  # With `replicas: 1`, a claim that takes the place of `drives` and `state`. The node then runs as `minio server` would,
-  # and imports MinIO's data if the claim has any.
+  # With `replicas: 1`, a claim that takes the place of `drives` and `state`. The node then runs as `minio server`
+  # would, and imports MinIO's data if the claim has any.
   existingClaim: ""
   subPath: ""
 

@@ -67,8 +67,10 @@ imagePullSecrets:
 {{- define "storectl.container" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-{{- $restricted := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
-securityContext: {{- .Values.containerSecurityContext | default dict | mergeOverwrite $restricted | toYaml | nindent 2 }}
+{{- $restricted := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true }}
+{{- $_ := set $restricted "capabilities" (dict "drop" (list "ALL")) }}
+{{- $overrides := .Values.containerSecurityContext | default dict }}
+securityContext: {{- mergeOverwrite $restricted $overrides | toYaml | nindent 2 }}
 {{- end }}
 
 {{/* The DNS domain of the pods. */}}

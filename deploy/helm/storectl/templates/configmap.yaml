@@ -5,14 +5,15 @@ metadata:
   labels: {{- include "storectl.labels" . | nindent 4 }}
 data:
   # The seeds are not in the pod template, so that a change of `replicas` restarts no pod.
-  seeds: {{ printf "%s-{0...%d}.%s:4000" (include "storectl.name" .) (sub .Values.replicas 1) (include "storectl.domain" .) | quote }}
+  {{- $lastPod := sub .Values.replicas 1 }}
+  seeds: {{ printf "%s-{0...%d}.%s:4000" (include "storectl.name" .) $lastPod (include "storectl.domain" .) | quote }}
   store.yaml: {{ .Values.declaration | quote }}
   idle: {{ .Values.idle | default list | join " " | quote }}
   # How long a deleted pod waits, or nothing for no limit. A pod that is waiting already follows a change.
   wait-seconds: {{ include "storectl.hasBudgets" . | empty | ternary (int .Values.stop.waitSeconds) "" | quote }}
 ---
-# A container reads these at each of its starts. So corrected settings also reach the pods that keep failing, for which a
-# rolling update would wait.
+# A container reads these at each of its starts. So corrected settings also reach the pods that keep failing, for which
+# a rolling update would wait.
 apiVersion: v1
 kind: ConfigMap
 metadata:

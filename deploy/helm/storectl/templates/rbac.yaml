@@ -1,5 +1,6 @@
 {{- $name := include "storectl.name" . }}
-{{- $account := dict "kind" "ServiceAccount" "name" (include "storectl.serviceAccount" .) "namespace" .Release.Namespace }}
+{{- $accountName := include "storectl.serviceAccount" . }}
+{{- $account := dict "kind" "ServiceAccount" "name" $accountName "namespace" .Release.Namespace }}
 {{- if include "storectl.isOn" (list (.Values.serviceAccount).create) }}
 apiVersion: v1
 kind: ServiceAccount

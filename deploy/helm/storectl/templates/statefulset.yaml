@@ -22,9 +22,12 @@
 {{- end }}
 {{- $sharesMachines := gt (int .Values.podsPerMachine) 1 }}
 {{- if and $sharesMachines (not (get .Values.settings "node.workers")) (not ((.Values.resources).limits).cpu) }}
-{{- fail "podsPerMachine: each pod would start a process for every core of its machine. Set node.workers in settings, or resources.limits.cpu" }}
+{{- $problem := "each pod would start a process for every core of its machine" }}
+{{- fail (printf "podsPerMachine: %s. Set node.workers in settings, or resources.limits.cpu" $problem) }}
 {{- end }}
-{{- $reserved := concat (keys $settings) (list "node.name" "node.drives" "node.state" "node.peer_address" "kubernetes.zone_label" (and .Values.erasure "node.erasure") (and $sharesMachines "node.machine")) }}
+{{- $alwaysSet := list "node.name" "node.drives" "node.state" "node.peer_address" "kubernetes.zone_label" }}
+{{- $setByValues := list (and .Values.erasure "node.erasure") (and $sharesMachines "node.machine") }}
+{{- $reserved := concat (keys $settings) $alwaysSet $setByValues }}
 {{- range keys .Values.settings }}
 {{- if has . $reserved }}
 {{- fail (printf "settings: the chart sets %s itself" .) }}
@@ -58,14 +61,16 @@ spec:
     metadata:
       labels: {{- merge dict $selector (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations:
-        checksum/config: {{ list .Values.declaration .Values.erasure .Values.settings .Values.zones | toJson | sha256sum | quote }}
+        {{- $config := list .Values.declaration .Values.erasure .Values.settings .Values.zones }}
+        checksum/config: {{ $config | toJson | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
       {{- include "storectl.pod" . | nindent 6 }}
       serviceAccountName: {{ include "storectl.serviceAccount" . | quote }}
-      automountServiceAccountToken: {{ or (include "storectl.hasBudgets" .) (include "storectl.zoneLabel" .) | empty | not }}
+      {{- $usesApi := or (include "storectl.hasBudgets" .) (include "storectl.zoneLabel" .) }}
+      automountServiceAccountToken: {{ $usesApi | empty | not }}
       {{- if include "storectl.hasBudgets" . }}
       # Kubernetes has no unlimited grace period, so this is ten years. The pod stops when the store can spare it.
       terminationGracePeriodSeconds: 315360000
@@ -79,8 +84,9 @@ spec:
       {{- $peers := dict "labelSelector" (dict "matchLabels" $selector) }}
       {{- $constraints := .Values.topologySpreadConstraints | default list }}
       {{- if $sharesMachines }}
-      {{- /* With fewer machines than minDomains, the skew is counted from 0, so that maxSkew limits the pods on each. */}}
-      {{- $limit := dict "topologyKey" .Values.antiAffinity.topologyKey "maxSkew" (int .Values.podsPerMachine) "minDomains" 100000 "whenUnsatisfiable" "DoNotSchedule" }}
+      {{- /* With fewer machines than minDomains, the skew counts from 0, so maxSkew limits the pods on each. */}}
+      {{- $limit := dict "topologyKey" .Values.antiAffinity.topologyKey "maxSkew" (int .Values.podsPerMachine) }}
+      {{- $limit = merge $limit (dict "minDomains" 100000 "whenUnsatisfiable" "DoNotSchedule") }}
       {{- $constraints = append $constraints $limit }}
       {{- end }}
       {{- with $constraints }}
@@ -179,7 +185,8 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [timeout, "30", sh, -c, "until grep -q '^SigCgt:.*[4-7c-f]...$' /proc/1/status; do sleep 1; done"]
+                command:
+                  [timeout, "30", sh, -c, "until grep -q '^SigCgt:.*[4-7c-f]...$' /proc/1/status; do sleep 1; done"]
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: config, mountPath: /etc/storectl/config, readOnly: true}
@@ -232,8 +239,10 @@ spec:
               - secret:
                   name: {{ .Values.secrets.root | quote }}
                   items:
-                    - {key: {{ (.Values.secrets.rootKeys).accessKey | default "root-access-key" | quote }}, path: root-access-key}
-                    - {key: {{ (.Values.secrets.rootKeys).secretKey | default "root-secret-key" | quote }}, path: root-secret-key}
+                    - key: {{ (.Values.secrets.rootKeys).accessKey | default "root-access-key" | quote }}
+                      path: root-access-key
+                    - key: {{ (.Values.secrets.rootKeys).secretKey | default "root-secret-key" | quote }}
+                      path: root-secret-key
               {{- with .Values.secrets.tls }}
               - secret:
                   name: {{ . | quote }}

@@ -23,8 +23,9 @@ spec:
         - -c
         - |
           for number in $(seq 0 {{ sub .Values.replicas 1 }}); do
+            host={{ $name }}-$number.{{ include "storectl.domain" . }}
             for check in ready declared; do
-              url={{ include "storectl.scheme" . }}://{{ $name }}-$number.{{ include "storectl.domain" . }}:9000/-/$check
+              url={{ include "storectl.scheme" . }}://$host:9000/-/$check
               curl --silent --show-error --fail --insecure --max-time 10 --retry 6 --retry-all-errors "$url" && continue
               echo "$url has failed. For the reason, run: kubectl exec {{ $name }}-$number -- storectl cluster status"
               exit 1
