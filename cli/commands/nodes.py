@@ -206,7 +206,12 @@ def node_ok_to_stop(
     """
     seconds = _choose_timeout(timeout, wait=wait, default=0)
     verdict = _retry(lambda: call_node(state, api.CheckNodeStop(name, zone or UNSET)), seconds)
-    show(verdict, lambda _: paragraph(_describe(verdict, zone)), as_json=as_json)
+    subject = f"node {verdict.name}"
+    if zone:
+        subject = f"zone {zone}"
+    elif len(verdict.names) > 1:
+        subject = f"machine {name} ({', '.join(verdict.names)})"
+    show(verdict, lambda _: paragraph(_describe(verdict, subject)), as_json=as_json)
     if not verdict.ok:
         sys.exit(exits.FAILED)
 
@@ -239,10 +244,12 @@ def node_maintenance(
         fail("--wait and --timeout can only be used with `on`, and not with --force", exits.USAGE)
     seconds = _choose_timeout(timeout, wait=wait, default=_MAINTENANCE_SECONDS)
     verdict = _retry(lambda: call_node(state, api.SetMaintenance(wanted, force, node)), seconds)
+    subject = f"node {verdict.name}"
     if not verdict.ok:
+        refusal = _describe(verdict, subject)
         again = "" if verdict.is_permanent else "--wait waits until it can; "
-        fail(f"{_describe(verdict)}. {again}--force begins maintenance anyway", exits.FAILED)
-    can_stop = f": node {verdict.name} can be stopped" if is_checked else ""
+        fail(f"{refusal}. {again}--force begins maintenance anyway", exits.FAILED)
+    can_stop = f": {subject} can be stopped" if is_checked else ""
     show(verdict, lambda _: paragraph(f"maintenance is {wanted}{can_stop}"), as_json=as_json)
 
 
@@ -268,8 +275,7 @@ def _retry(attempt: Callable[[], _V], seconds: float) -> _V:
         time.sleep(_RETRY_SECONDS * random.uniform(0.5, 1.5))  # noqa: TID251, S311
 
 
-def _describe(verdict: api.StopVerdict, zone: str = "") -> str:
-    subject = f"zone {zone}" if zone else f"node {verdict.name}"
+def _describe(verdict: api.StopVerdict, subject: str) -> str:
     if verdict.ok:
         return f"{subject} can be stopped"
     when = "" if verdict.is_permanent else " now"

@@ -154,14 +154,15 @@ class CancelNodeRetirement(AdminRequest[NodeRetirement], frozen=True):
     node: Name
 
 
-class StopVerdict(AdminResponse, frozen=True):
-    """Whether a node can stop without failing requests."""
+class StopVerdict(AdminResponse, frozen=True, kw_only=True):
+    """Whether some nodes can stop together without failing requests. `node` and `name` are those of the first."""
 
     node: int
     name: str
     ok: bool
     reason: str
     is_permanent: bool  # the reason would hold even if all other nodes and drives were healthy
+    names: tuple[str, ...] = ()  # of all nodes that were checked; version 1.3 omits them
 
 
 class MaintenanceState(StopVerdict, frozen=True):

@@ -179,7 +179,7 @@ async def _check_stop(context: AdminContext, request: api.CheckNodeStop) -> api.
         targets = _find_zone(node.layout, request.zone)
     elif request.node:
         targets = [entry.node for entry in find_node(node.layout, request.node)]
-    return _describe_stop(node, targets[0], await node.core.stop_gate.check(targets))
+    return _describe_stop(node, targets, await node.core.stop_gate.check(targets))
 
 
 def _find_zone(layout: Layout, zone: str) -> list[NodeId]:
@@ -204,15 +204,17 @@ async def _set_maintenance(
     else:
         await maintenance.leave()
     await record_maintenance(node.core)
-    verdict = _describe_stop(node, target, obstacle)
+    verdict = _describe_stop(node, [target], obstacle)
     return api.MaintenanceState(**asdict(verdict), maintenance="on" if maintenance.is_on else "off")
 
 
-def _describe_stop(node: Node, target: NodeId, obstacle: Obstacle | None) -> api.StopVerdict:
-    """Returns the verdict on a stop of `target`, which is allowed if there is no obstacle."""
+def _describe_stop(node: Node, targets: list[NodeId], obstacle: Obstacle | None) -> api.StopVerdict:
+    """Returns the verdict on a stop of all `targets`, which is allowed if there is no obstacle."""
+    names = node_names(node.layout.nodes)
     return api.StopVerdict(
-        node=target,
-        name=name_of(node.layout, target),
+        node=targets[0],
+        name=names[targets[0]],
+        names=tuple(sorted(names[target] for target in targets)),
         ok=obstacle is None,
         reason=obstacle.reason if obstacle is not None else "",
         is_permanent=obstacle is not None and obstacle.is_permanent,

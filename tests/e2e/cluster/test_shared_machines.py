@@ -86,6 +86,8 @@ def test_every_byte_is_readable_after_all_nodes_of_a_machine_are_killed(store):
     wait_for_one_cluster(*store.nodes)
     wait_settled(store.nodes[0], drives=6)
     with filled_ledger(store.nodes) as ledger:
+        verdict = store.nodes[-1].storectl("node", "ok-to-stop", "a", "--wait")
+        assert verdict.stdout == "machine a (node0, node1) can be stopped\n"
         survive_loss(store, ledger, "a")
     assert ledger.failures == []
 
