@@ -7,6 +7,7 @@ import contextlib
 import http.client
 import os
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -89,6 +90,14 @@ class Container:
         done = self.execute("storectl", *arguments)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
+
+    def is_listening(self, port: int) -> bool:
+        """Returns whether a connection to the port succeeds, although the program may not answer yet."""
+        try:
+            socket.create_connection((self.host, port), timeout=30).close()
+        except OSError:
+            return False
+        return True
 
     def get_status(self, scheme: str, port: int, path: str) -> int:
         """Returns the status of a GET, or 0 if there is no answer."""

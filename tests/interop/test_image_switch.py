@@ -8,7 +8,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from tests.interop.containers import Container, open_engine
+from tests.interop.containers import Container, open_engine, wait_until
 from tests.support.checkout import ROOT
 from tests.support.e2e.client import Client
 from tests.support.minio.server import running_minio
@@ -85,6 +85,8 @@ def test_only_the_image_changes(tmp_path):
                 environment=variables | {"S3_URL": "http://minio:9000"}, **AS_DOCKER,
             )  # fmt: skip
             engine.start(store)
+            # Both clients give up on refused connections. The node opens its port long before it is ready.
+            wait_until(lambda: store.is_listening(9000), engine.read_logs)
             engine.start(job)
             assert job.process.wait(600) == 0, engine.read_logs()
             engine.wait_healthy(store)
