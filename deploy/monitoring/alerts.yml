@@ -244,14 +244,14 @@ groups:
           runbook_url: docs/how-to/alerts.md#storectlservererrors
 
       - alert: StorectlStorageProcessBusy
-        expr: rate(storectl_storage_loop_cpu_seconds_total[5m]) > 0.6
+        expr: rate(storectl_storage_process_cpu_seconds_total[5m]) > 0.8
         for: 30m
         labels:
           severity: warning
         annotations:
           summary: The storage process limits the throughput of node {{ $labels.node }}.
           description: >-
-            Its event loop can use only one core. If the machine has idle cores, run more nodes on it.
+            Python limits it to about one core. If the machine has idle cores, run more nodes on it.
           runbook_url: docs/how-to/alerts.md#storectlstorageprocessbusy
 
       - alert: StorectlInternalErrors

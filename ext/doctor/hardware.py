@@ -17,9 +17,10 @@ REBUILD_MB_PER_SECOND = {"16 MiB": 67.0, "1 MiB": 27.0}
 # Written to each index for a lone PUT of 4 KiB.
 SMALL_PUT_KIB = {"xfs": 42, "ext4": 44, "btrfs": 148}
 PUTS_PER_SECOND = 10  # the load for which wear is stated
-# The share of a core from which the event loop of a storage process limits its node. It cannot reach 1, because the
-# threads of the drives also need Python's global interpreter lock. deploy/monitoring/alerts.yml has the same figure.
-STORAGE_LOAD_LIMIT = 0.6
+# The share of a core from which a storage process limits its node. All its threads count, because they share Python's
+# global interpreter lock: the event loop of a saturated process may get only a third of a core.
+# deploy/monitoring/alerts.yml has the same figure.
+STORAGE_LOAD_LIMIT = 0.8
 FILE_SYSTEM_ADVICE = (
     f"Prefer XFS or ext4. For small objects, Btrfs writes {SMALL_PUT_KIB['btrfs'] / SMALL_PUT_KIB['xfs']:.1f} times as "
     "much. ZFS has not been tested."
@@ -75,11 +76,11 @@ def check_hardware(
 
 
 def check_storage_load(load: float) -> Iterator[CheckResult]:
-    """Yields a warning if the storage process limits its node. `load` is its loop's share of a core over a minute."""
+    """Yields a warning if the storage process limits its node. `load` is its share of a core over a minute."""
     if load > STORAGE_LOAD_LIMIT:
         problem = (
-            f"the storage process limits this node, because its event loop used {load:.0%} of a core in the last "
-            "minute. If the machine has idle cores, run more nodes on it (see docs/reference/hardware.md), or raise "
+            f"the storage process limits this node, because it used {load:.0%} of a core in the last minute. "
+            "If the machine has idle cores, run more nodes on it (see docs/reference/hardware.md), or raise "
             "node.workers if that is 1"
         )
         yield CheckResult("hardware", "warning", problem)

@@ -87,7 +87,7 @@ class MetricsCollector:
             return readings
 
     async def read_storage_load(self) -> float:
-        """Returns the share of a core that the event loop of the storage process has used in the last minute."""
+        """Returns the share of a core that the storage process has used in the last minute."""
         await self.read_processes()
         return self.history.storage_load()
 

@@ -13,7 +13,7 @@ from typing import NamedTuple, TypeAlias
 
 from cluster.admin.api.traffic import TrafficRates
 from cluster.base.meters import estimate_quantile
-from ext.metrics.processes import CPU_SECONDS, STORAGE_LOOP_SECONDS, Readings
+from ext.metrics.processes import CPU_SECONDS, STORAGE_CPU_SECONDS, Readings
 from ext.metrics.requests import S3_FIRST_BYTE, S3_RECEIVED, S3_REQUESTS, S3_SENT
 
 # The numbers at the following indexes, and then the counts of the buckets of S3_FIRST_BYTE.
@@ -82,7 +82,7 @@ class TrafficHistory:
         self._fine = _Timeline(SAMPLE_SECONDS, 900, now, NO_TRAFFIC)
         self._coarse = _Timeline(60, 87_000, now, NO_TRAFFIC)
         self._operations: dict[str, _Timeline] = {}
-        self._cpu: _Timeline | None = None  # of all processes, and of the storage process's loop
+        self._cpu: _Timeline | None = None  # of all processes, and of the storage process
 
     def add(self, now: float, readings: Readings) -> None:
         """Records the node's meters."""
@@ -96,7 +96,7 @@ class TrafficHistory:
         total = add_tallies(tallies.values())
         self._fine.add(now, total)
         self._coarse.add(now, total)
-        cpu = (*readings[CPU_SECONDS.name][()], *readings[STORAGE_LOOP_SECONDS.name][()])
+        cpu = (*readings[CPU_SECONDS.name][()], *readings[STORAGE_CPU_SECONDS.name][()])
         if self._cpu is None:
             self._cpu = _Timeline(SAMPLE_SECONDS, _LOAD_SECONDS, now, cpu)
         self._cpu.add(now, cpu)
@@ -129,7 +129,7 @@ class TrafficHistory:
         return seconds / CURRENT_SECONDS
 
     def storage_load(self) -> float:
-        """Returns the share of a core that the event loop of the storage process used in the last minute."""
+        """Returns the share of a core that the storage process used in the last minute."""
         if self._cpu is None:
             return 0.0
         _, seconds = self._cpu.between(self._latest - _LOAD_SECONDS, self._latest)

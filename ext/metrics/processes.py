@@ -2,7 +2,6 @@
 
 import mmap
 import os
-import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -28,10 +27,10 @@ Readings: TypeAlias = dict[str, dict[LabelValues, Numbers]]  # by the name of th
 CPU_SECONDS = CounterMeter(
     "process_cpu_seconds_total", "The user and system CPU time of the node's processes."
 )
-STORAGE_LOOP_SECONDS = CounterMeter(
-    "storage_loop_cpu_seconds_total",
-    "The CPU time of the event loop of the storage process, which can use only one core. "
-    "From about 0.6 seconds per second on, it limits the node.",
+STORAGE_CPU_SECONDS = CounterMeter(
+    "storage_process_cpu_seconds_total",
+    "The CPU time of the storage process, which Python limits to about one core. "
+    "From about 0.8 seconds per second on, it limits the node.",
 )
 _LOOP_LAG = HistogramMeter(
     "event_loop_lag_seconds",
@@ -64,9 +63,10 @@ class ReadMeters(ProcessQuery[ProcessReadings], frozen=True):
 def read_meters(core: Coordinator, _: ReadMeters) -> ProcessReadings:
     """Returns a copy of the meters of this process. It must run on the Trio thread."""
     times = os.times()
-    CPU_SECONDS.series[()] = [times.user + times.system]
+    cpu_seconds = times.user + times.system
+    CPU_SECONDS.series[()] = [cpu_seconds]
     if isinstance(core, Core):
-        STORAGE_LOOP_SECONDS.series[()] = [time.thread_time()]
+        STORAGE_CPU_SECONDS.series[()] = [cpu_seconds]
     with suppress(OSError):  # out of file descriptors
         RESIDENT_BYTES.set(int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE)
         _THREADS.set(sum(1 for _ in Path("/proc/self/task").iterdir()))

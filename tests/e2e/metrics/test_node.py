@@ -14,7 +14,7 @@ import pytest
 
 from cli.chaos import faults
 from cli.client import call_node
-from cli.serve.supervisor import find_children
+from cli.serve.supervisor import STORAGE_NAME, find_children
 from cluster.admin.api.traffic import GetGrowth
 from cluster.base.meters import METERS
 from cluster.base.supervision import TaskFailed
@@ -29,6 +29,7 @@ from tests.support.e2e.client import client_of
 from tests.support.e2e.expiry_rules import RULES
 from tests.support.e2e.gateways import gateways_of, start_gateways
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
+from tests.support.e2e.process_usage import cpu_seconds
 from tests.support.metrics.scraping import (
     ADMIN_LISTENER,
     CLUSTER_FAMILIES,
@@ -157,10 +158,15 @@ def serve_requests(node, metrics):
         rises("shard_written_bytes_total", 24 * MIB),
         rises("rpc_requests_total", method="Submit"),
         rises("process_cpu_seconds_total"),
-        rises("storage_loop_cpu_seconds_total"),
+        rises("storage_process_cpu_seconds_total"),
         rises("process_resident_memory_bytes"),
     ):
         ask(node, "PUT", "/photos/large", os.urandom(16 * MIB))
+    storage_pid = find_children(node.process.pid)[STORAGE_NAME]
+    used_before = cpu_seconds(storage_pid)
+    reported = metrics.value("storage_process_cpu_seconds_total")
+    tolerance = 0.03  # the kernel counts in ticks of 10 ms
+    assert used_before - tolerance <= reported <= cpu_seconds(storage_pid) + tolerance
 
     def counts_all_threads():
         pids = find_children(node.process.pid).values()

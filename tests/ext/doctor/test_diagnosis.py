@@ -126,9 +126,9 @@ def test_only_indexes_on_hard_disks_need_memory():
 
 
 def test_a_busy_storage_process_is_reported_from_the_load_at_which_the_alert_fires():
-    assert not list(check_storage_load(0.5))
-    [finding] = check_storage_load(0.75)
+    assert not list(check_storage_load(0.7))
+    [finding] = check_storage_load(0.9)
     assert finding.severity == "warning"
-    assert "75% of a core" in finding.message
+    assert "90% of a core" in finding.message
     rules = (ROOT / "deploy/monitoring/alerts.yml").read_text()
-    assert f"storage_loop_cpu_seconds_total[5m]) > {STORAGE_LOAD_LIMIT}\n" in rules
+    assert f"storage_process_cpu_seconds_total[5m]) > {STORAGE_LOAD_LIMIT}\n" in rules

@@ -51,7 +51,7 @@ CASES = {
         's3_requests_total{status="501"}': ("0+50x420", "0x420"),
         's3_requests_total{status="503"}': ("0+1x420", "0+10x420"),
     },
-    "StorageProcessBusy": {"storage_loop_cpu_seconds_total{}": ("0+30x420", "0+45x420")},
+    "StorageProcessBusy": {"storage_process_cpu_seconds_total{}": ("0+42x420", "0+54x420")},
     "InternalErrors": {"internal_errors_total{}": ("1x420", "0x400 1x19")},
     "AuditRecordsLost": {
         'audit_records_total{target="file", result="lost"}': ("5x420", "_x400 5x20")

@@ -46,7 +46,7 @@ def readings_after(good, failed=0):
         "s3_sent_bytes_total": {("GetObject",): [100 * good]},
         S3_FIRST_BYTE.name: {("GetObject",): latencies},
         "process_cpu_seconds_total": {(): [7 + good / 100]},
-        "storage_loop_cpu_seconds_total": {(): [3 + good / 200]},
+        "storage_process_cpu_seconds_total": {(): [3 + good / 200]},
     }
 
 
