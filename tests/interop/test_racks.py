@@ -1,6 +1,9 @@
 """Twelve real nodes in four racks, each in a network namespace, with delay and loss between them.
 
 A rack fails and returns, another one is lost for good and replaced, and then a third one fails. No request is retried.
+
+Run this test alone. Unless they rest, twelve nodes take most of two cores for their pings and background tasks. With
+one core, a PUT takes many seconds.
 """
 
 import contextlib
