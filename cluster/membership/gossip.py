@@ -12,7 +12,7 @@ import trio
 
 from cluster.base.errors import ClusterError
 from cluster.base.ids import NodeId
-from cluster.base.supervision import Emit, run_together
+from cluster.base.supervision import Emit
 from cluster.base.wire import Wire
 from cluster.layout.document import Layout
 from cluster.layout.encoding import MAX_LAYOUT_BYTES
@@ -37,10 +37,6 @@ class LayoutHolder(Protocol):
 
     async def adopt(self, data: bytes) -> bool:
         """Durably adopts a layout if it is newer, and returns whether it was. Raises ClusterError if it is invalid."""
-        ...
-
-    async def wait_changed(self) -> None:
-        """Waits until the current layout changes."""
         ...
 
 
@@ -101,11 +97,13 @@ class Gossip:
             self._asked_in[peer] = epoch
             self._ping_now(peer)
 
-    async def run(self) -> None:
-        """Adopts the layouts of peers, and announces this node's, until cancelled. An invalid one is only reported."""
-        await run_together(self._adopt_offers, self._announce_changes)
+    def announce_layout(self) -> None:
+        """Pings all members, so that they see the epoch of a layout that has just come into force."""
+        for node in self._layouts.current.members:
+            self._ping_now(node)
 
-    async def _adopt_offers(self) -> None:
+    async def run(self) -> None:
+        """Adopts the layouts of peers until cancelled. An invalid one is only reported."""
         while True:
             await self._has_offers.wait()
             offered = self._offered
@@ -122,9 +120,3 @@ class Gossip:
         if self._refusals.get(peer) != reason:
             self._refusals[peer] = reason
             self._emit(LayoutNotAdopted(name_of(self._layouts.current, peer), reason))
-
-    async def _announce_changes(self) -> None:
-        while True:
-            await self._layouts.wait_changed()
-            for node in self._layouts.current.members:
-                self._ping_now(node)

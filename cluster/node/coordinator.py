@@ -273,8 +273,9 @@ class Coordinator(abc.ABC):
         """A hook that is called when the drives of a peer turn out to have committed something."""
 
     def _on_layout(self, old: Layout, new: Layout) -> None:
-        """A hook that is called after the layout has changed."""
+        """Called after the layout has changed."""
         del old, new
+        self.gossip.announce_layout()
 
     async def _notify(self, names: Sequence[bytes]) -> None:
         """Notifies all other processes of the cluster that these system documents have changed."""

@@ -86,6 +86,8 @@ class Core(Coordinator):
             addresses=addresses,
         )
         self._state_numbers = count()
+        # Called when a peer is late, changes its state, or gives a new reason for refusing this node.
+        self.on_peer_news: Callable[[], None] = lambda: None
         self.gateways = GatewayGroup(self._describe_node, self._on_heard)
         self._create_guards()
         self.background = self._make_background_control(background or BackgroundSwitch())
@@ -350,6 +352,7 @@ class Core(Coordinator):
                             nursery.start_soon(wait_for_peer, self.peers.node(node))
 
     def _on_layout(self, old: Layout, new: Layout) -> None:
+        super()._on_layout(old, new)
         self.gateways.wake()
         self.activity.note()
         self.runtime.emit(LayoutAdopted(new.epoch, describe_change(old, new)))
@@ -388,6 +391,7 @@ class Core(Coordinator):
     def _on_peer_news(self) -> None:
         self.activity.note()
         self.gateways.wake()
+        self.on_peer_news()
 
     def _on_heard(self, peer: NodeId, heard_at: float) -> None:
         """Tells the failure detector that a gateway has had a sign of a peer's life at this Trio time."""

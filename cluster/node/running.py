@@ -12,7 +12,6 @@ from cluster.access.directory import Directory
 from cluster.access.key_server import KeyServerError
 from cluster.access.keyring import ClusterKeys
 from cluster.access.master_key import RetiredKeyError
-from cluster.base.activity import ActivityWatch
 from cluster.base.errors import (
     ConfigError,
     CorruptRowError,
@@ -250,22 +249,14 @@ class Node:
             return IMPORTING
         return "this node was removed from the cluster" if self.is_removed else ""
 
-    async def stop_when_excluded(self) -> None:
-        """Stops serving clients once a peer reports that a forced recovery has excluded this node."""
-        await self.core.excluded.wait()
-        self.set_waiting(ConfigError(EXCLUDED))
-        await trio.sleep_forever()
-
-    async def stop_while_refused(self) -> None:
-        """Serves no clients while the peers refuse this node as a copy. Runs until cancelled."""
-        watch = ActivityWatch(self.core.activity)
-        while True:
-            before = self.copy_refusal
-            self.copy_refusal = find_refusal(self.core, self.copy_refusal)
-            if self.copy_refusal and not before:
-                self._emit(NodeWaits("the operator: this node is a copy", self.copy_refusal))
-            await watch.rest()
-            await trio.sleep(RETRY_SECONDS)
+    def heed_refusals(self) -> None:
+        """Stops serving clients for good if a peer has excluded this node, and while the peers take it for a copy."""
+        if self.core.excluded.is_set():
+            self.set_waiting(ConfigError(EXCLUDED))
+        before = self.copy_refusal
+        self.copy_refusal = find_refusal(self.core, before)
+        if self.copy_refusal and not before:
+            self._emit(NodeWaits("the operator: this node is a copy", self.copy_refusal))
 
     async def ready(self) -> tuple[bool, str]:
         """Returns whether the node is ready for requests, and a one-line explanation, which is public."""

@@ -24,7 +24,6 @@ def list_services(
         "key shares": node.keep_key_shares,
         "rotation": partial(node.rotation.run, lambda: not node.describe_absence()),
         "deletion of encryption keys": partial(delete_due_keys, core, node.is_assigned),
-        "exclusion": node.stop_when_excluded,
         "suspicion of a copy": partial(node.suspicion.keep, lambda: node.waits is None),
         "drives that left": node.node_drives.follow_layout,
         "disk of the state directory": partial(
@@ -41,7 +40,6 @@ def list_services(
             ),
             "certificate": partial(member.with_each_identity, member.renew),
             "watermarks of peers": partial(peer_watermarks.keep, core),
-            "refusal as a copy": node.stop_while_refused,
         }
     else:
         services["own entry"] = partial(

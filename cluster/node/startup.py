@@ -272,6 +272,8 @@ async def _activate(
     )
     if not await activation.attempt():
         services["start"] = activation.retry
+    node.core.on_peer_news = node.heed_refusals
+    node.heed_refusals()
     nursery.start_soon(keep_all_running, services, start.runtime.emit)
     if node.waits is None:
         await activation.wait_registered()

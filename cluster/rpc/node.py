@@ -67,7 +67,7 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     name_of: Callable[[NodeId], str] = str  # a node's display name
     on_still_down: Callable[[], None] = lambda: None  # called at each turn while a peer is down
     is_told: Callable[[NodeId], bool] = lambda _: False  # see PeerMonitor
-    on_news: Callable[[], None] = lambda: None  # likewise; also called if a drive's state changes
+    on_news: Callable[[], None] = lambda: None  # likewise; also for a drive's state or a refusal
     on_commits: Callable[[], None] = lambda: None  # a pong shows new commits
 
 
@@ -267,11 +267,14 @@ class RemoteNode:
     def _mark_down(self, problem: str, error: Exception) -> None:
         """Marks the peer as down. `problem` continues the sentence "node NAME ...", and `error` is the cause."""
         reason = f"node {self.name} {problem}: {error}"
+        before = self.refusal
         # Other errors may quote a server that has not been authenticated, such as its reason for closing a connection.
         self._refusal = reason if isinstance(error, (PeerRefusedError, RefusedError)) else ""
         if EXCLUDED in self._refusal:
             self._me.on_excluded()
         self.monitor.mark_down(reason, is_refusal=isinstance(error, PeerRefusedError))
+        if self.refusal != before:
+            self._me.on_news()
 
     def _note_clock(self, reading: ClockReading) -> None:
         """Records a reading of the peer's wall clock, and when it was taken."""
