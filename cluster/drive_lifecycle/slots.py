@@ -4,7 +4,7 @@ Slots can be added and removed while the node runs. While a drive is unusable, a
 slot's SlotKeeper decides when to reopen it.
 """
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -72,11 +72,12 @@ class DriveSlots:
         # Whether a partition of the drive cannot do without it, which overrides flap damping.
         self.is_needed: Callable[[DriveId], bool] = lambda _: False
         self.is_given_up: Callable[[DriveId], bool] = lambda _: False  # by a forced recovery
+        self.store_peer_watermarks: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         self.by_id: Mapping[DriveId, IndexedDrive | AbsentDrive] = {}
         self.keepers: dict[DriveId, SlotKeeper] = {}
         self._running: dict[DriveId, _RunningSlot] = {}
         self._changed = trio.Event()
-        self._has_new_errors = Wakeup()
+        self._has_news = Wakeup()
         self._list_lock = trio.Lock()  # serializes changes to the drive list
 
     @property
@@ -113,8 +114,8 @@ class DriveSlots:
         await self.marks.put_counts(commits, errors, of_indexes, self.runtime.emit)
 
     def store_soon(self) -> None:
-        """Has the errors of the drives saved within about a second."""
-        self._has_new_errors.set()
+        """Has the watermarks and the errors of the drives saved within about a second."""
+        self._has_news.set()
 
     async def clear_errors(self, drive: DriveId) -> None:
         """Forgets the errors that were counted for a drive."""
@@ -123,12 +124,13 @@ class DriveSlots:
         await self.store_watermarks()
 
     async def keep_watermarks(self) -> None:
-        """Saves the watermarks periodically, in case the node is killed. Runs until cancelled."""
+        """Saves the watermarks of this node and its peers regularly, in case it is killed. Runs until cancelled."""
         while True:
             with trio.move_on_after(end_at_beat(_WATERMARK_SECONDS)):
-                await self._has_new_errors.wait()
+                await self._has_news.wait()
                 await trio.sleep(_STORE_SECONDS)
             await self.store_watermarks()
+            await self.store_peer_watermarks()
 
     def find_open_roots(self, without: DriveId | None = None) -> list[DriveLocation]:
         """Returns the locations of the open drives, which are known to belong to this node."""

@@ -4,15 +4,12 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from cluster.node.join.own_entry import keep_own_entry
-from cluster.node.join.peer_watermarks import PeerWatermarks
 from cluster.node.key_deletion import delete_due_keys
 from cluster.node.running import Node
 from cluster.state.config import Config
 
 
-def list_services(
-    node: Node, config: Config, peer_watermarks: PeerWatermarks
-) -> dict[str, Callable[[], Awaitable[object]]]:
+def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitable[object]]]:
     """Returns the services by the names under which their failures are logged."""
     core = node.core
     member = node.member
@@ -39,7 +36,6 @@ def list_services(
                 member.with_each_identity, partial(member.keep_entry, recorded, node.plan)
             ),
             "certificate": partial(member.with_each_identity, member.renew),
-            "watermarks of peers": partial(peer_watermarks.keep, core),
         }
     else:
         services["own entry"] = partial(

@@ -132,9 +132,13 @@ async def open_node(
             port.transport.on_disconnect = core.peers.stay_alert  # the peer may have exited
         # No task has run since the port was opened, so no peer has connected without a challenge.
         await _guard_port(core, port, peer_watermarks, start.options.take_over_from)
+        if port is not None:
+            slots.store_peer_watermarks = partial(peer_watermarks.store, core)
+            core.on_peer_drive_reopened = slots.store_soon
+            stack.push_async_callback(slots.store_peer_watermarks)
         suspicion = await _start_core(core, config, start.state, slots, nursery)
         node = await _make_node(start, core, slots, port, suspicion)
-        await _activate(start, node, peer_watermarks, nursery)
+        await _activate(start, node, nursery)
         yield node
 
 
@@ -262,11 +266,9 @@ def _make_keyring(start: _Start, core: Core, slots: DriveSlots) -> ClusterKeys:
     )
 
 
-async def _activate(
-    start: _Start, node: Node, peer_watermarks: PeerWatermarks, nursery: trio.Nursery
-) -> None:
+async def _activate(start: _Start, node: Node, nursery: trio.Nursery) -> None:
     """Tries once to finish the start, and starts the node's services. One of them retries if that was too early."""
-    services = list_services(node, start.config, peer_watermarks)
+    services = list_services(node, start.config)
     activation = Activation(
         node, start.state, start.runtime, start.files, start.options.bootstrap, start.admission
     )

@@ -69,6 +69,7 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     is_told: Callable[[NodeId], bool] = lambda _: False  # see PeerMonitor
     on_news: Callable[[], None] = lambda: None  # likewise; also for a drive's state or a refusal
     on_commits: Callable[[], None] = lambda: None  # a pong shows new commits
+    on_reopened: Callable[[], None] = lambda: None  # or a new incarnation of a drive
 
 
 class PeerView(msgspec.Struct, frozen=True, array_like=True):
@@ -255,12 +256,14 @@ class RemoteNode:
             self._me.on_commits()
 
     def _note_incarnations(self, pong: rpc.Pong) -> None:
-        """Notices that the peer has restarted, perhaps between two pings, since it has reopened all its drives."""
+        """Notices reopened drives. If all of them are, the peer has restarted, perhaps between two pings."""
         known = self.watermarks
         are_reopened = [
             drive not in known or known[drive].incarnation != latest.incarnation
             for drive, latest in pong.watermarks.items()
         ]
+        if any(are_reopened):
+            self._me.on_reopened()
         if are_reopened and all(are_reopened):
             self.monitor.detector.on_restart(trio.current_time())
 

@@ -8,15 +8,12 @@ from pathlib import Path
 import msgspec
 import trio
 
-from cluster.base.activity import ActivityWatch
 from cluster.base.ids import NodeId
 from cluster.node.core import Core
 from cluster.rpc.messages import Watermarks
 from cluster.state.directory import PEER_WATERMARKS_FILE
 from cluster.state.mirror import read_mirrored, write_mirrored
 
-_POLL_SECONDS = 1.0
-_STORE_SECONDS = 30.0  # while no peer has reopened a drive
 _WRITE_SECONDS = 2.0  # the state directory may be on a disk that hangs
 _Content = dict[int, Watermarks]  # by node
 _DECODER = msgspec.msgpack.Decoder(_Content)
@@ -57,23 +54,7 @@ class PeerWatermarks:
         for node in self._stored.keys() & (set(core.layout.members) - {core.me}):
             core.peers.node(NodeId(node)).watermarks = self._stored[node]
 
-    async def keep(self, core: Core) -> None:
-        """Stores the watermarks periodically, at once for a new incarnation, and finally when it is cancelled."""
-        stored_at = trio.current_time()
-        activity = ActivityWatch(core.activity)
-        try:
-            while True:
-                await trio.sleep(_POLL_SECONDS)
-                is_due = trio.current_time() > stored_at + _STORE_SECONDS
-                if is_due or _list_incarnations(_collect(core)) != _list_incarnations(self._stored):
-                    stored_at = trio.current_time()
-                    await self._store(core)
-                if _collect(core) == self._stored and not self._problem:
-                    await activity.rest()
-        finally:
-            await self._store(core)  # noqa: ASYNC102 - shielded in itself
-
-    async def _store(self, core: Core) -> None:
+    async def store(self, core: Core) -> None:
         """Writes the watermarks if they have changed, also when cancelled. A failure is logged, and not raised."""
         content = _collect(core)
         if content == self._stored and not self._problem:
@@ -101,8 +82,3 @@ def _collect(core: Core) -> _Content:
     return {
         node: core.peers.node(node).watermarks for node in core.layout.members if node != core.me
     }
-
-
-def _list_incarnations(content: _Content) -> set[int]:
-    """Returns the incarnations of all drives. A drive begins a new one each time it is opened."""
-    return {mark.incarnation for drives in content.values() for mark in drives.values()}
