@@ -77,7 +77,8 @@ class Activation(msgspec.Struct, frozen=True):
             await add_uses(node.registers, self.admission.uses)
         node.restored_copy = await finish_restore(node.core, node.slots) or node.restored_copy
         await wait_for_journal(node.slots)
-        await node.suspicion.settle()
+        await node.suspicion.note_drives()
+        await node.suspicion.lift_if_cleared()
         await self.runtime.offload(self._record_start)
         node.open_joining()
         if node.core.excluded.is_set():
@@ -99,11 +100,13 @@ class Activation(msgspec.Struct, frozen=True):
         while self.node.waits is not None:
             await trio.sleep(pause)
             pause = min(2 * pause, RETRY_SECONDS)
+            await self.node.suspicion.lift_if_cleared()
             try:
                 await self._finish()
             except (UnavailableError, ConfigError, OSError) as error:
                 self.node.set_waiting(error)
         await self.wait_registered()
+        await self.node.suspicion.wait_lifted()
 
     async def wait_registered(self) -> None:
         """Holds back readiness until the node's services have put its entry and its drives into the layout.

@@ -4,7 +4,7 @@ A copy of a whole store has no peer that could refuse it, but it has the origina
 suspicion ends when the operator promotes the node, or when a peer that is not under suspicion answers its ping.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -40,7 +40,7 @@ class SuspicionLifted(msgspec.Struct, frozen=True):
 
 
 class CopySuspicion:
-    """Sets and clears `OutboundWork.sign_of_copy`. Call `examine` before the node serves, and then `keep`."""
+    """Sets and clears `OutboundWork.sign_of_copy`. Call `examine` before the node serves, and then `wait_lifted`."""
 
     def __init__(self, core: Core, slots: DriveSlots) -> None:
         self._core = core
@@ -92,11 +92,16 @@ class CopySuspicion:
             if isinstance(slot.path, Path) and slot.path in present
         }
 
-    async def settle(self) -> None:
-        """Lifts a suspicion if an unsuspected peer is up. Without a suspicion, it records where the drives are."""
+    async def note_drives(self) -> None:
+        """Records where the open drives are, unless they are under suspicion."""
         if not self._core.outbound.sign_of_copy:
             await self._record()
-        elif any(peer.is_up and not peer.may_be_copy for peer in self._core.peers.known()):
+
+    async def lift_if_cleared(self) -> None:
+        """Lifts a suspicion if a peer is up that is not suspected itself."""
+        core = self._core
+        has_witness = any(peer.is_up and not peer.may_be_copy for peer in core.peers.known())
+        if core.outbound.sign_of_copy and has_witness:
             with suppress(UnavailableError):  # the next poll tries again
                 await self.lift()
 
@@ -112,20 +117,15 @@ class CopySuspicion:
             self._was_logged = False
             self._core.runtime.emit(SuspicionLifted())
 
-    async def keep(self, is_serving: Callable[[], bool]) -> None:
-        """Logs a suspicion and waits for its end, and then records the drives that are added. Runs until cancelled."""
+    async def wait_lifted(self) -> None:
+        """Logs a suspicion, if there is one, and waits until a peer or the operator ends it."""
         outbound = self._core.outbound
+        if outbound.sign_of_copy:
+            self._was_logged = True
+            self._core.runtime.emit(CopySuspected(outbound.describe_suspicion()))
         while outbound.sign_of_copy:
-            if is_serving() and not self._was_logged:
-                self._was_logged = True
-                self._core.runtime.emit(CopySuspected(outbound.describe_suspicion()))
             await trio.sleep(_POLL_SECONDS)
-            await self.settle()
-        while True:
-            drives = self._slots.by_id
-            await self._record()
-            if self._slots.by_id is drives:
-                await self._slots.wait_changed()
+            await self.lift_if_cleared()
 
     async def _record(self) -> bool:
         """Writes their present whereabouts to the open drives, and returns whether a majority has stored them."""

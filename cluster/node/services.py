@@ -18,10 +18,9 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
         "root credentials": node.keyring.follow,
         "file of the root credentials": node.keyring.finish_saving,
         "scrub of the state directory": partial(node.state_disk.scrub.run, core),
-        "key shares": node.keep_key_shares,
+        "files on the drives": node.keep_drive_files,
         "rotation": partial(node.rotation.run, lambda: not node.describe_absence()),
         "deletion of encryption keys": partial(delete_due_keys, core, node.is_assigned),
-        "suspicion of a copy": partial(node.suspicion.keep, lambda: node.waits is None),
         "drives that left": node.node_drives.follow_layout,
         "disk of the state directory": partial(
             node.state_disk.follow, node.node_drives.wait_changed
@@ -31,7 +30,7 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
     if member is not None:
         services |= {
             "joining": member.serve_joining,
-            "key shares": partial(member.with_each_identity, node.keep_key_shares),
+            "files on the drives": partial(member.with_each_identity, node.keep_drive_files),
             "own entry": partial(
                 member.with_each_identity, partial(member.keep_entry, recorded, node.plan)
             ),

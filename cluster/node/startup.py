@@ -272,8 +272,8 @@ async def _activate(start: _Start, node: Node, nursery: trio.Nursery) -> None:
     activation = Activation(
         node, start.state, start.runtime, start.files, start.options.bootstrap, start.admission
     )
-    if not await activation.attempt():
-        services["start"] = activation.retry
+    has_started = await activation.attempt()
+    services["start"] = node.suspicion.wait_lifted if has_started else activation.retry
     node.core.on_peer_news = node.heed_refusals
     node.heed_refusals()
     nursery.start_soon(keep_all_running, services, start.runtime.emit)
