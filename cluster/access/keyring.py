@@ -21,11 +21,12 @@ from cluster.access.root_history import RootHistory
 from cluster.access.rotation import RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, SealedError, UnavailableError
 from cluster.base.runtime import Runtime
+from cluster.base.wakeups import wait_for_any
 from cluster.metadata.register_client import RegisterClient
 from cluster.state.directory import CREDENTIALS_FILE, KEY_BYTES, StateDirectory
 from cluster.state.durable_files import is_disk_error
 from cluster.state.key_shares import KeyShares
-from cluster.state.late_writes import write_eventually
+from cluster.state.late_writes import WRITE_RETRY_SECONDS, StateFileNotStored
 from cluster.state.secrets import (
     ALLOW_WELL_KNOWN,
     KeyPair,
@@ -285,27 +286,20 @@ class ClusterKeys:
         return draw_key_pair(self._runtime.rng)
 
     async def follow(self) -> None:
-        """Updates the root key pair in the state directory whenever another node rotates it. Runs until cancelled."""
+        """Updates the root key pair in the state directory whenever another node rotates it. Runs until cancelled.
+
+        It also repeats a write that a full or failing disk has refused.
+        """
         while True:
             changed = self._credentials.root_changed
             if self._credentials.root not in {None, self._saved}:
                 await self._save(self._credentials.root)
-            await changed.wait()
-
-    async def finish_saving(self) -> None:
-        """Writes the root key pair whenever a full or failing disk has refused it before. Runs until cancelled."""
-
-        async def write() -> None:
-            async with self._saving:
-                self._is_file_outdated = trio.Event()
-                if self._saved is not None and not self.master_key.is_wrapped(self._vault.key):
-                    await self._write(self._saved)
-
-        while True:
-            await self._is_file_outdated.wait()
-            await write_eventually(
-                self.directory.path / CREDENTIALS_FILE, write, self._runtime.emit
-            )
+            while not changed.is_set():
+                if self._is_file_outdated.is_set():
+                    await self._save(None)
+                    await wait_for_any(changed.wait, seconds=WRITE_RETRY_SECONDS)
+                else:
+                    await wait_for_any(changed.wait, self._is_file_outdated.wait)
 
     async def follow_rotation(self, record: RotationRecord) -> None:
         """Does what the current step of a rotation asks of this node. See MasterKeyKeeper.follow.
@@ -339,23 +333,30 @@ class ClusterKeys:
     async def _save(self, pair: KeyPair | None) -> None:
         """Writes a root key pair to the state directory. None stands for the pair that was saved last.
 
-        If a key server protects the store, the file is removed instead. If the disk refuses the write, `finish_saving`
+        If a key server protects the store, the file is removed instead. If the disk refuses the write, `follow`
         repeats it later.
         """
         async with self._saving:
             pair = pair or self._saved
             assert pair is not None
-            if self.master_key.is_wrapped(self._vault.key):
-                await self._runtime.offload(partial(self.directory.remove, CREDENTIALS_FILE))
-            else:
-                try:
-                    await self._write(pair)
-                except OSError as error:
-                    if not is_disk_error(error):
-                        raise
-                    self._is_file_outdated.set()
+            await self._write(pair)
             self._saved = pair
             self._credentials.saved_keys = self._vault.key, pair
 
     async def _write(self, pair: KeyPair) -> None:
-        await self._runtime.offload(partial(self.directory.write_credentials, pair))
+        """Writes or removes the file of the root key pair. It logs the first of a series of refused writes."""
+        if self.master_key.is_wrapped(self._vault.key):
+            await self._runtime.offload(partial(self.directory.remove, CREDENTIALS_FILE))
+        else:
+            try:
+                await self._runtime.offload(partial(self.directory.write_credentials, pair))
+            except OSError as error:
+                if not is_disk_error(error):
+                    raise
+                if not self._is_file_outdated.is_set():
+                    self._is_file_outdated.set()
+                    path = self.directory.path / CREDENTIALS_FILE
+                    self._runtime.emit(StateFileNotStored(str(path), str(error.strerror)))
+                return
+        if self._is_file_outdated.is_set():
+            self._is_file_outdated = trio.Event()

@@ -1,7 +1,7 @@
 """Decides what becomes of a node's replaced drives before their rebuild has ended (I40).
 
 Such a drive stays in its node's list, so that it is opened if its disk returns, and then serves the shards that its
-replacement still lacks. `NodeDrives.follow_layout` removes it when no position names it any more.
+replacement still lacks. `NodeDrives.remove_retired` removes it when no position names it any more.
 """
 
 from contextlib import suppress

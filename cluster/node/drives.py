@@ -23,7 +23,7 @@ from cluster.topology.changes.positions import placed_drives
 
 
 class NodeDrives:
-    """Changes the drives of one node. `follow_layout` must be running."""
+    """Changes the drives of one node."""
 
     def __init__(
         self, slots: DriveSlots, state: StateDirectory, agreement: LayoutAgreement, runtime: Runtime
@@ -144,14 +144,11 @@ class NodeDrives:
                 partial(write_node_record, plan, self._state, adding=adding)
             )
 
-    async def follow_layout(self) -> None:
-        """Removes retiring drives once they hold nothing. Runs until cancelled."""
-        while True:
-            layout = self._agreement.current
-            leaving = {entry.drive for entry in layout.drives if entry.state == "retiring"}
-            for drive in (leaving - placed_drives(layout)).intersection(self._slots.by_id):
-                # If no drive can record the removal, this drive stays, without a position.
-                with suppress(ConfigError):
-                    await self.remove(drive)
-            if self._agreement.current is layout:
-                await self._agreement.wait_changed()
+    async def remove_retired(self) -> None:
+        """Removes the retiring drives that hold nothing any more."""
+        layout = self._agreement.current
+        leaving = {entry.drive for entry in layout.drives if entry.state == "retiring"}
+        for drive in (leaving - placed_drives(layout)).intersection(self._slots.by_id):
+            # If no drive can record the removal, this drive stays, without a position.
+            with suppress(ConfigError):
+                await self.remove(drive)

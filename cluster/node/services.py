@@ -16,15 +16,10 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
     recorded = node.entry_recorded
     services: dict[str, Callable[[], Awaitable[object]]] = {
         "root credentials": node.keyring.follow,
-        "file of the root credentials": node.keyring.finish_saving,
-        "scrub of the state directory": partial(node.state_disk.scrub.run, core),
         "files on the drives": node.keep_drive_files,
         "rotation": partial(node.rotation.run, lambda: not node.describe_absence()),
         "deletion of encryption keys": partial(delete_due_keys, core, node.is_assigned),
-        "drives that left": node.node_drives.follow_layout,
-        "disk of the state directory": partial(
-            node.state_disk.follow, node.node_drives.wait_changed
-        ),
+        "state directory": partial(node.state_disk.follow, node.node_drives),
         "outages of drives": node.recent_writes.watch,
     }
     if member is not None:

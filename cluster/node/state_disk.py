@@ -5,7 +5,6 @@ together with the drives that the start command names, it leads the next start t
 """
 
 import os
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -14,6 +13,7 @@ import trio
 
 from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ConfigError
+from cluster.base.wakeups import wait_for_any
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.statuses import ask_statuses
@@ -22,6 +22,7 @@ from cluster.engine.local.file_system.directory_calls import call_for_directorie
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import COPIES
 from cluster.node.core import Core
+from cluster.node.drives import NodeDrives
 from cluster.node.state_scrub import StateScrub
 from cluster.state.directory import (
     DEFAULT_DRIVE,
@@ -34,7 +35,7 @@ from cluster.state.durable_files import find_nearest_existing
 from cluster.state.locations import DriveLocation, only_directories
 
 _UNKNOWN_DISK = 0
-_POLL_SECONDS = 10.0  # for peers that were down, and after a failure to write the spare record
+_POLL_SECONDS = 10.0  # for peers that were down, and after a failure to write
 
 
 class StateDisk:
@@ -93,24 +94,38 @@ class StateDisk:
         """Returns whether a directory is known to be on this disk."""
         return await self._core.runtime.offload(partial(self._holds, directory))
 
-    async def follow(self, wait_changed: Callable[[], Awaitable[None]]) -> None:
-        """Calls `refresh` whenever `wait_changed` returns. Runs until cancelled."""
-        self._mark_drives()
-        # A drive that is not open cannot report its disk, so its directory is examined once.
-        closed = set(self._slots.plan.directories).difference(self._slots.find_open_roots())
-        search = partial(call_for_directories, self._holds_drive, only_directories(closed))
-        is_on_disk = await self._core.runtime.offload(search)
-        self.sharers.update(path for path, is_here in is_on_disk.items() if is_here)
+    async def follow(self, node_drives: NodeDrives) -> None:
+        """Keeps the state directory current and intact, until cancelled.
+
+        Each round takes the retired drives out of the node record, scrubs the directory if that is due, and brings the
+        spare record up to date.
+        """
+        await self._find_sharers()
+        switch = self._core.background.switch
         watch = ActivityWatch(self._core.activity)
         while True:
             drives = self._slots.by_id
             layout = self._core.layout
+            await node_drives.remove_retired()
+            await self.scrub.scrub_if_due(switch)
             await self.refresh()
-            if not self.spare_problem:
-                await watch.rest()  # it ends at once if the drives or the layout have changed
-            if self._slots.by_id is drives and self._core.layout is layout:
-                with trio.move_on_after(_POLL_SECONDS):
-                    await wait_changed()
+            if not self.spare_problem and not self.scrub.unrepaired:
+                await (
+                    watch.rest()
+                )  # it ends at once if the drives, the layout or the settings have changed
+            is_unchanged = self._slots.by_id is drives and self._core.layout is layout
+            if is_unchanged and not self.scrub.is_due(switch):
+                await wait_for_any(
+                    node_drives.wait_changed, switch.wait_changed, seconds=_POLL_SECONDS
+                )
+
+    async def _find_sharers(self) -> None:
+        """Finds all `sharers`. A drive that is not open cannot report its disk, so its directory is examined."""
+        self._mark_drives()
+        closed = set(self._slots.plan.directories).difference(self._slots.find_open_roots())
+        search = partial(call_for_directories, self._holds_drive, only_directories(closed))
+        is_on_disk = await self._core.runtime.offload(search)
+        self.sharers.update(path for path, is_here in is_on_disk.items() if is_here)
 
     async def refresh(self) -> None:
         """Makes the drives on this disk say so in their status, and updates the spare record."""
