@@ -379,7 +379,7 @@ class Core(Coordinator):
                 ).run,
                 "change feed": self.feed.run,
                 "maintenance": self.maintenance.run,
-                "settings of background work": self.background.run,
+                "system documents": partial(self.background.run, self.healing.refresh_layout),
                 "transport": partial(self._transport.serve, self.server.handle),
             },
             self.runtime.emit,
