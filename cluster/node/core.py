@@ -359,6 +359,7 @@ class Core(Coordinator):
 
     async def run(self) -> None:
         """Runs the services of all components until cancelled."""
+        recorder = MoveRecorder(self.rebalancer, self.registers, self.runtime)
         await keep_all_running(
             {
                 "table": self.registers.run,
@@ -373,10 +374,7 @@ class Core(Coordinator):
                     self.repair.run, self.agreement.wait_changed, self._completion.step
                 ),
                 "recoder": partial(self.recoder.run, self.agreement.wait_changed),
-                "rebalancer": partial(self.rebalancer.run, self.spreader),
-                "progress of moves": MoveRecorder(
-                    self.rebalancer, self.registers, self.activity, self.runtime
-                ).run,
+                "rebalancer": partial(self.rebalancer.run, self.spreader, recorder.step),
                 "change feed": self.feed.run,
                 "maintenance": self.maintenance.run,
                 "system documents": partial(self.background.run, self.healing.refresh_layout),

@@ -4,9 +4,9 @@ The figures are estimates. A position counts as moved in proportion to how far t
 shrunk. That queue fills while the drive copies the rows, so this first phase shows no progress.
 """
 
+import math
 from collections import deque
 from collections.abc import Collection, Mapping
-from contextlib import suppress
 from functools import partial
 from typing import Literal, TypeAlias
 
@@ -14,8 +14,6 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.base.activity import ActivitySignal, ActivityWatch
-from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import FULL
@@ -28,10 +26,10 @@ from cluster.metadata.register_client import RegisterClient
 from cluster.topology.changes.code import list_witnesses
 from cluster.topology.safe_steps import SafeSteps
 
-_PERIOD_SECONDS = 5.0
-_RATE_SAMPLES = 120  # the rate is that of the last ten minutes
+_PERIOD_SECONDS = 4.0  # the least time between two measurements
+_WINDOW_SECONDS = 600.0  # over which a rate is measured
 _RATE_SECONDS = 10.0  # no rate is given for a shorter time
-_STALLED_SAMPLES = 12  # nor after a minute without progress
+_STALLED_SECONDS = 60.0  # nor after this long without progress
 
 # Why no position is moving although some should. It is empty if they are moving, or are about to.
 Obstacle: TypeAlias = Literal["", "drives", "space"]
@@ -151,56 +149,48 @@ class _Rate:
     """The rate at which a number of bytes has grown in the last ten minutes."""
 
     def __init__(self) -> None:
-        self._samples = deque[tuple[float, int]](maxlen=_RATE_SAMPLES)  # times and bytes
+        self._samples = deque[tuple[float, int]]()  # times and bytes
 
     def note(self, done_bytes: int | None) -> int:
         """Returns bytes per second, or 0 if that is not known. None says that the work stands still."""
         if done_bytes is None:
             self._samples.clear()
             return 0
-        self._samples.append((trio.current_time(), done_bytes))
+        now = trio.current_time()
+        self._samples.append((now, done_bytes))
+        while self._samples[0][0] < now - _WINDOW_SECONDS:
+            self._samples.popleft()
+        earlier = [done for time, done in self._samples if time <= now - _STALLED_SECONDS]
+        if earlier and earlier[-1] >= done_bytes:
+            return 0
         first_time, first_bytes = self._samples[0]
-        time, done = self._samples[-1]
-        if len(self._samples) > _STALLED_SAMPLES:
-            _, done_a_minute_ago = self._samples[-_STALLED_SAMPLES]
-            if done_a_minute_ago >= done:
-                return 0
-        seconds = time - first_time
-        return max(0, round((done - first_bytes) / seconds)) if seconds >= _RATE_SECONDS else 0
+        seconds = now - first_time
+        if seconds < _RATE_SECONDS:
+            return 0
+        return max(0, round((done_bytes - first_bytes) / seconds))
 
 
 class MoveRecorder:
-    """Keeps the document up to date while `run` is running and this node's rebalancer is the one that acts."""
+    """Keeps the document up to date while this node's rebalancer is the one that acts."""
 
-    def __init__(
-        self,
-        rebalancer: Rebalancer,
-        registers: RegisterClient,
-        activity: ActivitySignal,
-        runtime: Runtime,
-    ) -> None:
+    def __init__(self, rebalancer: Rebalancer, registers: RegisterClient, runtime: Runtime) -> None:
         self._rebalancer = rebalancer
-        self._activity = activity
         self._registers = registers
         self._runtime = runtime
         self._document = progress_document(registers)
         self._last: MoveProgress | None = None  # None until this node has read it
+        self._measured_at = -math.inf
         self._moving = _Rate()
         self._recoding = _Rate()
 
-    async def run(self) -> None:
-        """Runs until cancelled."""
-        watch = ActivityWatch(self._activity)
-        while True:
-            await trio.sleep(_PERIOD_SECONDS)
-            with suppress(ClusterError):  # no quorum: the next round tries again
-                if self._rebalancer.is_acting:
-                    await self._record()
-                else:
-                    self._last = None
-                    self._moving = _Rate()
-                    self._recoding = _Rate()
-                await watch.rest()
+    async def step(self) -> None:
+        """Follows a check of the rebalancer. Raises ClusterError."""
+        if self._rebalancer.is_acting:
+            await self._record()
+        else:
+            self._last = None
+            self._moving = _Rate()
+            self._recoding = _Rate()
 
     async def _record(self) -> None:
         """Measures the moves and the recoding, and writes the document if it has changed. Raises ClusterError."""
@@ -211,7 +201,10 @@ class MoveRecorder:
         recoding = RecodingProgress()
         layout = self._registers.layout()
         if layout.has_moves or layout.code_change is not None:
+            if trio.current_time() < self._measured_at + _PERIOD_SECONDS:
+                return  # the rebalancer does not rest during a change, so it will call again
             inventory = await self._rebalancer.take_inventory()
+            self._measured_at = trio.current_time()
             if inventory.layout is not layout or layout is not self._registers.layout():
                 return  # the drives have refused to report under the old epoch
             if layout.has_moves:
