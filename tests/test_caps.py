@@ -17,11 +17,11 @@ from tests.support.checkout import ROOT
 PACKAGES = ("cli", "cluster", "ext", "s3")
 MECHANISMS = ROOT / "docs/internals/mechanisms.md"
 CAPS = {
-    "documented tasks": 59,
+    "documented tasks": 51,
     "documented queues": 14,
     "documented caches": 16,
     "documented timers": 22,
-    "loops of tasks": 73,
+    "loops of tasks": 65,
     "threads": 9,
     "tickers": 2,
     "channels": 8,
