@@ -110,9 +110,7 @@ class StateDisk:
             await self.scrub.scrub_if_due(switch)
             await self.refresh()
             if not self.spare_problem and not self.scrub.unrepaired:
-                await (
-                    watch.rest()
-                )  # it ends at once if the drives, the layout or the settings have changed
+                await watch.rest()  # it ends at once if the drives or the layout have changed
             is_unchanged = self._slots.by_id is drives and self._core.layout is layout
             if is_unchanged and not self.scrub.is_due(switch):
                 await wait_for_any(
