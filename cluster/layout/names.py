@@ -95,6 +95,16 @@ def find_node(layout: _Layout, text: str) -> list[NodeEntry]:
     ]
     on_machine = [entry for entry in layout.nodes if entry.machine == text]
     if text and on_machine and not matches:
+        namesakes = [
+            entry for entry in layout.nodes if entry.name == text and entry.machine != text
+        ]
+        if namesakes:
+            inside = ", ".join(names[entry.node] for entry in on_machine)
+            outside = ", ".join(names[entry.node] for entry in namesakes)
+            raise ConfigError(
+                f"{text} is the machine of {inside}, and also the name of {outside}, whose node.machine "
+                f"is not {text}: use the names of these nodes"
+            )
         return on_machine
     if not matches:  # unlike those above, a stored name or a host may belong to several nodes
         matches = [

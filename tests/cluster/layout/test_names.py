@@ -58,6 +58,17 @@ def test_the_name_of_a_machine_means_all_its_nodes_even_if_one_has_that_name(
     assert find_node(layout, "host:7000") == [first]
 
 
+@pytest.mark.parametrize("machine", ["", "other"])
+def test_the_name_of_a_machine_is_refused_if_a_node_outside_it_has_that_name(machine: str) -> None:
+    outside = NodeEntry(NodeId(1), "10.0.0.1:7000", name="host", machine=machine)
+    inside = NodeEntry(NodeId(2), "10.0.0.1:7100", name="host-b", machine="host")
+    layout = replace(LAYOUT, nodes=(outside, inside))
+    with pytest.raises(ConfigError, match="machine of host-b, and also the name of host:7000"):
+        find_node(layout, "host")
+    assert find_node(layout, "host:7000") == [outside]
+    assert find_node(layout, "host-b") == [inside]
+
+
 @pytest.mark.parametrize("text", ["", "9", "alon"])
 def test_an_unknown_name_is_refused(text: str) -> None:
     with pytest.raises(NotFoundError, match="node list"):
