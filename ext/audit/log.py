@@ -61,7 +61,7 @@ class AuditRecordsLost(msgspec.Struct, frozen=True):
 
 
 class CheckAuditLog(ProcessQuery[list[str]], frozen=True):
-    """Asks for the problems of a process's audit log, in sentences for an operator."""
+    """Asks for the present problems of a process's audit log, in sentences for an operator."""
 
 
 class AuditQueue:
@@ -107,9 +107,9 @@ class AuditQueue:
             self._has_work.set()
 
     @property
-    def is_empty(self) -> bool:
-        """Whether no record is waiting."""
-        return not self._waiting
+    def is_settled(self) -> bool:
+        """Whether no record is waiting, and the target has been told of all that were lost."""
+        return not self._waiting and self.lost == self._lost_in_target
 
     def stop(self) -> None:
         """Makes the thread end when it has delivered everything, or at its next failure."""
@@ -242,18 +242,16 @@ class AuditLog:
 
     @property
     def is_settled(self) -> bool:
-        """Whether the end of this process would lose no record, and no knowledge of lost ones."""
-        return all(queue.is_empty and not queue.lost for queue in self._queues.values())
+        """Whether the end of this process would withhold nothing from a target."""
+        return all(queue.is_settled for queue in self._queues.values())
 
     def list_problems(self) -> list[str]:
         """See CheckAuditLog."""
-        problems = []
-        for name, queue in self._queues.items():
-            if queue.problem:
-                problems.append(f"the audit {name} does not accept records: {queue.problem}")
-            if queue.lost:
-                problems.append(f"the audit {name} has missed {queue.lost} records since the start")
-        return problems
+        return [
+            f"the audit {name} does not accept records: {queue.problem}"
+            for name, queue in self._queues.items()
+            if queue.problem
+        ]
 
     def close(self) -> None:
         """Delivers what is waiting, for up to two seconds in all."""

@@ -21,7 +21,7 @@ from cluster.layout.names import name_of
 from cluster.node.preparation import find_state_directory
 from cluster.node.running import Node
 from cluster.state.config import Config, expand_drives
-from ext.audit.log import CheckAuditLog
+from ext.audit.log import AUDIT_RECORDS, CheckAuditLog
 from ext.doctor.buckets import check_buckets
 from ext.doctor.disks import examine_disks
 from ext.doctor.hardware import check_storage_load
@@ -105,12 +105,7 @@ async def _examine(node: Node, config: Config) -> Diagnosis:
         return Diagnosis(findings, [system])
 
     machine = await trio.to_thread.run_sync(examine_machine, abandon_on_cancel=True)
-    answers = (await core.ask_processes(CheckAuditLog())).values()
-    problems = dict.fromkeys(problem for answer in answers for problem in answer)
-    findings = [
-        *machine.findings,
-        *(CheckResult("audit", "error", problem) for problem in problems),
-    ]
+    findings = [*machine.findings, *await _check_audit_log(node)]
     findings += await examine_disks(node)
     findings += check_storage_load(await collector_of(node).read_storage_load())
     if fault := warn_of_state_fault(node):
@@ -198,3 +193,14 @@ def check_service(status: ClusterStatus) -> Iterator[CheckResult]:
             offset = f"{abs(ahead_ms) / 1000:.1f} s {'ahead of' if ahead_ms > 0 else 'behind'}"
             problem = f"its clock is {offset} that of {asked}: synchronize the machines with NTP"
             yield CheckResult("clocks", "warning", problem, member.name)
+
+
+async def _check_audit_log(node: Node) -> list[CheckResult]:
+    """Reports failing targets, and lost records. The meter also has those of gateways that have ended."""
+    answers = (await node.core.ask_processes(CheckAuditLog())).values()
+    problems = list(dict.fromkeys(problem for answer in answers for problem in answer))
+    readings = await collector_of(node).read_processes()
+    for (target, result), (records,) in readings.get(AUDIT_RECORDS.name, {}).items():
+        if result == "lost" and records:
+            problems.append(f"the audit {target} has missed {records:.0f} records since the start")
+    return [CheckResult("audit", "error", problem) for problem in problems]

@@ -137,3 +137,22 @@ def test_a_gateway_stays_until_it_has_delivered_its_audit_records(tmp_path):
         block_until(lambda: not gateways_of(node))
         assert any(b"CreateBucket" in post.body for post in hook.accepted)
         assert "AuditRecordsLost" not in node.log.read_text()
+
+
+@pytest.mark.long
+def test_the_doctor_reports_the_audit_records_that_an_ended_gateway_has_lost(tmp_path):
+    with (
+        Receiver(lambda _: 413, read_key=bytes.decode) as hook,
+        running_node(
+            tmp_path,
+            drives=1,
+            arguments=("--workers=3",),
+            settings={"STORECTL_AUDIT_WEBHOOK": hook.url},
+        ) as node,
+    ):
+        create_bucket(node)
+        block_until(lambda: "AuditRecordsLost" in node.log.read_text())
+        hook.answer = lambda _: 200
+        block_until(lambda: not gateways_of(node), 2 * QUIET_SECONDS)
+        report = " ".join(node.storectl("doctor").stdout.split())
+        assert "the audit webhook has missed" in report
