@@ -15,8 +15,10 @@ from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.node.preparation import write_node_record
-from cluster.state.directory import StateDirectory, find_volume
+from cluster.state.directory import NODE_FILE, StateDirectory, find_volume
+from cluster.state.durable_files import is_disk_error
 from cluster.state.key_shares import remove_shares
+from cluster.state.late_writes import StateFileNotStored
 from cluster.state.locations import only_directories
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import placed_drives
@@ -33,6 +35,7 @@ class NodeDrives:
         self._agreement = agreement
         self._runtime = runtime
         self._record_lock = trio.Lock()
+        self.is_record_outdated = False  # the node record still names a retired drive
 
     async def check_directory(self, path: Path, replacing: DriveId | None = None) -> bool:
         """Raises ConfigError unless the directory can become a drive of this node.
@@ -145,7 +148,25 @@ class NodeDrives:
             )
 
     async def remove_retired(self) -> None:
-        """Removes the retiring drives that hold nothing any more."""
+        """Removes the retiring drives that hold nothing any more.
+
+        If the disk of the state directory is full or fails, the next call writes the node record.
+        """
+        try:
+            await self._remove_empty_drives()
+            if self.is_record_outdated:
+                await self._write_record()
+        except OSError as error:
+            if not is_disk_error(error):
+                raise
+            if not self.is_record_outdated:
+                path = self._state.path / NODE_FILE
+                self._runtime.emit(StateFileNotStored(str(path), str(error.strerror)))
+            self.is_record_outdated = True
+        else:
+            self.is_record_outdated = False
+
+    async def _remove_empty_drives(self) -> None:
         layout = self._agreement.current
         leaving = {entry.drive for entry in layout.drives if entry.state == "retiring"}
         for drive in (leaving - placed_drives(layout)).intersection(self._slots.by_id):

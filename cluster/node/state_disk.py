@@ -109,7 +109,7 @@ class StateDisk:
             await node_drives.remove_retired()
             await self.scrub.scrub_if_due(switch)
             await self.refresh()
-            if not self.spare_problem and not self.scrub.unrepaired:
+            if not (self.spare_problem or self.scrub.unrepaired or node_drives.is_record_outdated):
                 await watch.rest()  # it ends at once if the drives or the layout have changed
             is_unchanged = self._slots.by_id is drives and self._core.layout is layout
             if is_unchanged and not self.scrub.is_due(switch):

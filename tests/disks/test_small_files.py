@@ -11,6 +11,7 @@ from tests.support.disks.disk import KIB, SECTOR_BYTES
 from tests.support.disks.model import DefectKind
 from tests.support.disks.store import Shape, running_store
 from tests.support.e2e.client import Client
+from tests.support.e2e.commands import text_output
 from tests.support.waiting import block_until
 
 ON_A_DRIVE = ("format.json", "opened", "whereabouts.json", "node-key")
@@ -94,4 +95,19 @@ def test_a_node_restarts_on_a_full_state_disk_and_survives_a_hung_and_a_dead_one
         block_until(warns)
         put()
         store.stop()
+        assert " bug " not in store.log()
+
+
+def test_a_drive_retires_while_the_state_disk_is_full(tmp_path):
+    with running_store(tmp_path, Shape(drives=4)) as store:
+        (node,), (disk,) = store.nodes, store.state_disks
+        text_output(node, "layout", "code", "2+1", "--yes", "--force")
+        record = node.state / "node.json"
+        leaving = str(store.disks[-1].path)
+        assert leaving in record.read_text()
+        disk.fill()
+        text_output(node, "drive", "retire", leaving, "--yes")
+        node.wait_logged("StateFileNotStored")
+        disk.free()
+        block_until(lambda: leaving not in record.read_text())
         assert " bug " not in store.log()
