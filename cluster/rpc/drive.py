@@ -268,7 +268,7 @@ class _RemoteStage:
                 request = rpc.OpenStage(self._drive, shard, self._size_hint, confirm)
                 # The hint of a body of unknown length is too small to be that of a shard with several writes.
                 size = self._size_hint if self._size_hint > 1 else UNLIMITED
-                with self._node.watching():
+                with self._node.while_up():
                     self._call = await self._node.begin_call(
                         request, seconds=WRITE_SECONDS, size=size
                     )

@@ -119,6 +119,17 @@ async def test_a_peer_that_falls_silent_is_down_within_two_seconds(pair):
     assert not pair.node.is_up
 
 
+@between_two_nodes()
+async def test_a_shard_does_not_wait_for_a_connection_to_a_peer_that_is_down(pair):
+    stage = pair.drives[0].open_stage(header(), 0)
+    pair.network.partition(HERE, THERE)
+    await trio.sleep(100)  # the connection times out
+    began = trio.current_time()
+    with pytest.raises(DriveError):
+        await stage.write([bytes(header().block)])
+    assert trio.current_time() == began
+
+
 @between_two_nodes(settings=PeerSettings(ping_seconds=100.0))
 async def test_a_peer_that_was_down_is_up_again_as_soon_as_it_pings(pair):
     assert pair.peer.pings == [HERE]  # a node is told who pings it
