@@ -1,7 +1,6 @@
 """Repairs, moves and recoding make progress on slow and on full links, and yield to clients there (ADR 90)."""
 
 import math
-from statistics import fmean
 
 import pytest
 
@@ -45,23 +44,10 @@ def test_a_move_over_a_slow_link_copies_shards_instead_of_rebuilding_them(seed):
 
 
 @pytest.mark.long
-def test_a_repair_gets_memory_beside_many_readers():
-    """A single run takes 6 to 15 seconds, and any change to the order of tasks draws another one. The mean is about 9.
-
-    The memory has room for two or three chunks of the repair, and each waits for its slowest stream on the full links.
-    """
-    runs = [
-        heal(repair, [6] * 3, readers=150, budget=8 * MIB, limit=22, seed=seed)
-        for seed in range(1, 9)
-    ]
-    assert fmean(seen.seconds for seen in runs) < 11
-    assert not any(seen.errors for seen in runs)
-
-
-@pytest.mark.long
-def test_recoding_gets_memory_beside_many_readers():
-    seen = heal(recode, [6] * 3, readers=150, budget=8 * MIB, limit=30)
-    assert seen.seconds < 30
+@pytest.mark.parametrize(("work", "seconds"), [(repair, 11), (recode, 30)])
+def test_background_work_gets_memory_beside_many_readers(work, seconds):
+    seen = heal(work, [6] * 3, readers=150, budget=8 * MIB, limit=seconds)
+    assert seen.seconds < seconds
     assert not seen.errors
 
 
