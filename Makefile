@@ -252,14 +252,19 @@ dist: $(STAMP)
 	@$(BIN)/python -m hatchling build
 	@$(BIN)/python -m tests.upgrade.packages $(PYTHONS)
 
-# Regenerates the pinned requirements. Needs uv on the PATH. The files name no index, so each machine uses its own.
-UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --no-header --no-emit-index-url --no-annotate
+# Regenerates the pinned requirements, and with UPGRADE=1 takes the newest versions that are allowed. Needs uv on the
+# PATH. The files name no index, so each machine uses its own.
+UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --no-header --no-emit-index-url \
+  --no-annotate $(if $(UPGRADE),--upgrade)
 lock:
 	@$(UV_COMPILE) pyproject.toml requirements.in -o requirements.txt
 	@$(UV_COMPILE) pyproject.toml requirements.in --group dev --all-extras -c requirements.txt -o requirements-dev.txt
 	@$(UV_COMPILE) pyproject.toml requirements.in --all-extras -c requirements-dev.txt -o deploy/requirements.txt
 	@$(UV_COMPILE) --group docs -o tests/docs/requirements.txt
 	@$(UV_COMPILE) --group fuzz -o tests/fuzz/requirements.txt
+	@for client in 'boto3[crt]' awscli s3cmd minio s3fs deltalake; do \
+	  echo "$$client" | $(UV_COMPILE) - -o tests/support/e2e/clients/$${client%%[*}.txt || exit 1; \
+	done
 
 clean:
 	@rm -rf dist .venv .cache .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
