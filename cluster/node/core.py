@@ -323,15 +323,21 @@ class Core(Coordinator):
             invalidated=tuple(invalidated),
         )
 
-    async def wait_until_expiry_runs(self) -> None:
-        """Waits while background work or garbage collection is paused.
+    @property
+    def is_expiry_paused(self) -> bool:
+        """Whether background work or garbage collection is paused.
 
         A forced recovery may have undone a legal hold or the removal of a lifecycle rule, so nothing expires until the
         operator has checked the store.
         """
-        await self.background.switch.wait_running()
-        while self.layout.is_gc_paused:
-            await self.agreement.wait_changed()
+        return self.background.switch.is_paused or self.layout.is_gc_paused
+
+    async def wait_until_expiry_runs(self) -> None:
+        """Waits while `is_expiry_paused`."""
+        while self.is_expiry_paused:
+            await self.background.switch.wait_running()
+            if self.layout.is_gc_paused:
+                await self.agreement.wait_changed()
 
     async def wait_quorum(self, seconds: float) -> None:
         """Waits at most `seconds` until enough peers are up for every partition to have a quorum.

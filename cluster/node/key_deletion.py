@@ -32,8 +32,7 @@ class KeyDeletion:
         Like an expiry of objects, a deletion allows for a wrong clock, and can be paused.
         """
         core = self._core
-        is_paused = core.background.switch.is_paused or core.layout.is_gc_paused
-        if is_paused or trio.current_time() < self._searched_at + _POLL_SECONDS:
+        if core.is_expiry_paused or trio.current_time() < self._searched_at + _POLL_SECONDS:
             return
         self._searched_at = trio.current_time()
         now_ms = _find_waited_date_ms(core)

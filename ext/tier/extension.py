@@ -189,7 +189,7 @@ class _Process:
         node = context.node
         await node.store.get_bucket(request.bucket)
         node.core.outbound.require("tiers")
-        if node.core.background.switch.is_paused or node.layout.is_gc_paused:
+        if node.core.is_expiry_paused:
             raise UnavailableError(
                 "background work or garbage collection is paused, and with it all transitions"
             )
