@@ -7,6 +7,7 @@ from typing import Final
 
 import trio
 from aioquic.quic import events
+from aioquic.quic.configuration import SMALLEST_MAX_DATAGRAM_SIZE
 from trio.abc import Stream
 
 from cluster.transport.base import PeerDownError
@@ -45,7 +46,8 @@ class QuicLink(Stream):
         self._has_failed = False  # aioquic has raised an error, and is not used any more
         self._unreachable_at: float | None = None
         self._unacknowledged = 0  # bytes received since the last datagram was sent
-        self._ack_bytes = max(_ACK_BYTES, 2 * core.configuration.max_datagram_size)
+        datagram_bytes = core.configuration.max_datagram_size or SMALLEST_MAX_DATAGRAM_SIZE
+        self._ack_bytes = max(_ACK_BYTES, 2 * datagram_bytes)
         self._is_held_up = False  # written bytes may be waiting for the peer's acknowledgements
         self._written = 0  # bytes written since the last call of `take_datagrams`
         self._total_written = self._total_received = 0

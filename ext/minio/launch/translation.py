@@ -73,7 +73,8 @@ def translate_server(line: CommandLine, environment: Mapping[str, str]) -> Minio
     if certificates.authorities:
         trust_also(certificates.authorities, translated)
 
-    settings = _translate_settings(line, variables, config) | certificates.settings
+    settings = _translate_settings(line, variables, config)
+    settings.update(certificates.settings)
     if placement.seeds:
         settings |= {"peer_listen": f":{PEER_PORT}", "peer_address": placement.peer_address}
     providers = provide_providers(variables)

@@ -60,7 +60,8 @@ class RedisSender:
         The library cannot be given an address beside the name that TLS verifies. Its own timeouts exclude the lookup.
         """
         with pausing_timeouts(), trio.move_on_after(MAX_LOOKUP_SECONDS):
-            return await self._threads.run(self._client.client)
+            borrowed: redis.Redis = await self._threads.run(self._client.client)
+            return borrowed
         raise TargetDownError(
             f"the lookup of {self._host} and the handshake have not ended within {MAX_LOOKUP_SECONDS:g} seconds"
         )
