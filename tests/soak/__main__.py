@@ -24,15 +24,27 @@ from cli.chaos.versions.driver import VersionClients
 from cli.output.console import table
 from tests.soak.checks import FinalChecks
 from tests.soak.clients import CLIENTS
+from tests.soak.gateways import GatewayKeeper
 from tests.soak.probes import Probes
 from tests.soak.resources import Sampler
 from tests.soak.stores import Stores
 
-_ON_ANY_NODE = ("grow and shrink", "rolling restart")  # faults that may restart any node
+# The faults that may restart any node, and those that restart processes of the node that they hit.
+_ON_ANY_NODE = "grow and shrink", "rolling restart", "kill all nodes"
+_ON_ONE_NODE = (
+    "kill node",
+    "kill gateway",
+    "copy node",
+    "overload",
+    "boot without a disk",
+    "misspell a path",
+)
+_LOADS = "overload", "hostile callers"  # they come at regular intervals
 # Every run begins with these, however short it is, and before a node is spared.
 _OPENING = (
     "rolling restart",
-    "overload",
+    *_LOADS,
+    "kill all nodes",
     "rotate secrets",
     "copy node",
     "grow and shrink",
@@ -69,7 +81,8 @@ class Soak:
     def run(self) -> bool:
         """Prints the results, and returns whether the store has passed."""
         with contextlib.ExitStack() as stack:
-            for thread in *self._clients, self._versions, self._probes, self._sampler:
+            keeper = GatewayKeeper(self._spared)
+            for thread in *self._clients, self._versions, self._probes, self._sampler, keeper:
                 thread.start()
                 stack.callback(thread.end)
             self._inject_faults()
@@ -98,7 +111,7 @@ class Soak:
     def _schedule(self, begun):
         """Yields the kinds of faults until the time is up, and begins to spare a node when that is due."""
         yield from _OPENING
-        kinds = [kind for kind in self._stores.scenarios if kind != "overload"]
+        kinds = [kind for kind in self._stores.scenarios if kind not in _LOADS]
         rng, next_overload = self._cluster.rng, _SPARED_FROM
         order = [kind for kind in rng.sample(kinds, len(kinds)) if kind not in _OPENING]
         while (part := (time.monotonic() - begun) / (60 * self._minutes)) < 1:
@@ -107,7 +120,7 @@ class Soak:
                 self._spared_since = time.time()
             if part > next_overload:
                 next_overload = part + _OVERLOAD_INTERVAL
-                yield "overload"
+                yield from _LOADS
             order = order or rng.sample(kinds, len(kinds))
             yield order.pop()
 
@@ -139,7 +152,7 @@ class Soak:
             return True
         if kind == "fill drive":  # it kills another node
             return drive.node is self._spared
-        if kind in {"kill node", "kill gateway", "copy node", "overload"}:
+        if kind in _ON_ONE_NODE:
             return drive.node is not self._spared
         return kind not in _ON_ANY_NODE
 

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import random
-import signal
 import time
 from pathlib import Path
 
@@ -11,7 +10,6 @@ import attrs
 import botocore.config
 import botocore.session
 
-from cli.chaos import faults
 from cli.chaos.clients import CHAOS_BUCKET
 from cli.chaos.cluster import ChaosCluster
 from cli.chaos.scenarios import SCENARIOS, Scenario
@@ -23,6 +21,7 @@ from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
 from cluster.admin.api.tiers import AddTier, TierLocation
 from cluster.state.secrets import KeyPair
 from ext.notifications.api import AddTarget, TargetSettings, target_arn
+from tests.soak import accidents
 from tests.soak.changes import change_code_and_back, rotate_secrets
 from tests.soak.overload import overload
 from tests.support.certificates import make_files
@@ -41,7 +40,6 @@ REPLICA, COLD = "replica", "cold"  # in the remote
 TIER, WEBSITE_HOST, PAGE = "COLD", f"{WEBSITE}.sites.test", b"<h1>Still here</h1>"
 QUOTA_BYTES = 10_000  # of LIMITED
 DAY_SECONDS = 30  # of lifecycle rules
-_OUTAGE_SECONDS = 20
 _EVENTS = ("s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*")
 # Whatever a store keeps for some time is kept so briefly that memory and disk use level off within minutes.
 _CONFIG = """
@@ -83,7 +81,12 @@ class SoakNode(LocalNode):
 
     certificates: Path = attrs.field(kw_only=True)  # the directory
     grpc: str = attrs.field(init=False, factory=_free_address)
+    drive_prefix: str = attrs.field(init=False, default="drive")  # of the directories
     _starts: int = attrs.field(init=False, default=0)
+
+    @property
+    def command(self):
+        return super().command.replace("/drive{", f"/{self.drive_prefix}{{")
 
     def start(self, *arguments):
         if self._starts:
@@ -147,7 +150,11 @@ class Stores:
             **SCENARIOS,
             "kill remote": Scenario("cluster", self._kill_remote),
             "webhook fails": Scenario("cluster", self._fail_webhook),
-            "suspend node": Scenario("node", _suspend_node),
+            "suspend node": Scenario("node", accidents.suspend_node),
+            "kill all nodes": Scenario("cluster", accidents.kill_all_nodes),
+            "boot without a disk": Scenario("drive", accidents.boot_without_disk),
+            "misspell a path": Scenario("node", accidents.misspell_path),
+            "hostile callers": Scenario("cluster", _call_first_node),
             "change the code": Scenario("cluster", change_code_and_back),
             "rotate secrets": Scenario("cluster", self._rotate_secrets),
             "overload": Scenario("node", self._overload),
@@ -256,21 +263,18 @@ class Stores:
 
     def _kill_remote(self, *_):
         self.remote.kill()
-        time.sleep(_OUTAGE_SECONDS)
+        time.sleep(accidents.OUTAGE_SECONDS)
         self.remote.start()
 
     def _fail_webhook(self, *_):
         accept, self.webhook.answer = self.webhook.answer, lambda _: 503
-        time.sleep(_OUTAGE_SECONDS)
+        time.sleep(accidents.OUTAGE_SECONDS)
         self.webhook.answer = accept
 
 
-def _suspend_node(_, drive):
-    faults.signal_node(drive.node.state, signal.SIGSTOP)
-    try:
-        time.sleep(_OUTAGE_SECONDS)
-    finally:
-        faults.signal_node(drive.node.state, signal.SIGCONT)
+def _call_first_node(cluster, _):
+    """The first node is the one that is watched for leaks."""
+    accidents.run_hostile_callers(cluster, cluster.nodes[0])
 
 
 def _set_lifecycle(s3, bucket, **actions):

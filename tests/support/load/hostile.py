@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 import attrs
 
 from s3.signatures.sigv4 import presign_query
-from tests.support.e2e.client import Client, ask, client_of
+from tests.support.e2e.client import Client, ask, client_of, connect_to
 from tests.support.load.clients import KIB, MIB
 
 _BUCKET = "/hostile"
@@ -50,10 +50,10 @@ class Target:
 
     def begin(self, first_bytes: bytes, timeout_seconds: float) -> socket.socket:
         """Opens a connection, and sends these bytes on it."""
-        url = urllib.parse.urlsplit(self.endpoint)
+        opened = connect_to(self.endpoint, timeout_seconds)
+        opened.connect()
         with contextlib.ExitStack() as stack:
-            address = url.hostname, url.port
-            connection = stack.enter_context(socket.create_connection(address, timeout_seconds))
+            connection = stack.enter_context(opened.sock)
             connection.sendall(first_bytes)
             stack.pop_all()
         return connection
