@@ -260,7 +260,7 @@ def _follow_rebuilds(state: Path | None, drive_ids: set[str], *, quiet: bool) ->
         missing = sum(row.missing_shards or 0 for row in rows)
         recent.append(missing)
         is_stalled = recent.count(missing) == _STALLED_POLLS
-        # A rebuild also ends without the objects that are damaged beyond repair (ADR 80).
+        # A rebuild also ends without the objects that are damaged beyond repair (I35).
         if missing and (is_stalled or not unfinished):
             recent.clear()
             if call_node(state, GetRepairStatus()).lost:

@@ -1,1 +1,1 @@
-"""Brings a store to the state that a file declares, and writes such files (ADR 41)."""
+"""Brings a store to the state that a file declares, and writes such files."""

@@ -1,1 +1,1 @@
-"""The `mc` of the container image: the commands of MinIO's client that init jobs and health checks use (ADR 64)."""
+"""The `mc` of the container image: the commands of MinIO's client that init jobs and health checks use."""

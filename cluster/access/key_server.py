@@ -1,4 +1,4 @@
-"""The interface of an external key server, which holds the key that wraps the master key (ADR 73)."""
+"""The interface of an external key server, which holds the key that wraps the master key (ADR 68)."""
 
 from typing import Protocol
 

@@ -3,7 +3,7 @@
 The copies are the state directory, the shares on the node's drives, and the escrow register. A key is erased from the
 state directory only if the rotation register names it as retired. Any other one may still be needed by somebody.
 
-A key that a key server has wrapped has none of these copies, and is not handed to peers (ADR 73).
+A key that a key server has wrapped has none of these copies, and is not handed to peers (ADR 68).
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence

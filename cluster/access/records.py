@@ -76,7 +76,7 @@ class LdapGroup(_Record, frozen=True):
 
 
 class LdapPerson(_Record, frozen=True, kw_only=True):
-    """What the LDAP directory last said of a person (ADR 67). Only an active person has access."""
+    """What the LDAP directory last said of a person. Only an active person has access."""
 
     entry_id: str
     dn: str  # normalized, unless that would name another entry

@@ -85,7 +85,7 @@ class DriveUsage(msgspec.Struct, frozen=True, kw_only=True):
     file_system: int = 0
     # Equal for drives that fail together because their file systems are on one disk; 0 if it is unknown.
     disk: int = 0
-    # The free pages of the index that have yet to be returned to the file system (ADR 58).
+    # The free pages of the index that have yet to be returned to the file system.
     reclaimable: int = 0
 
 
@@ -306,7 +306,7 @@ class Drive(Protocol):
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """Returns the payload size of a durable shard in bytes, or None if the drive does not hold it.
 
-        It also tells the drive that the body is in use, so that no write displaces it for a minute (ADR 119).
+        It also tells the drive that the body is in use, so that no write displaces it for a minute.
         Raises DriveError if the drive cannot tell, as when it has yet to verify a file that its index does not know.
         """
         ...

@@ -1,4 +1,4 @@
-"""The hours of the week in which drives are scrubbed (ADR 88). Pure. Times are milliseconds of Unix time."""
+"""The hours of the week in which drives are scrubbed. Pure. Times are milliseconds of Unix time."""
 
 import itertools
 import re

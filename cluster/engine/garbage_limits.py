@@ -1,4 +1,4 @@
-"""Decides which garbage of a drive loses its grace period because a quota applies to it (ADR 119). Performs no I/O."""
+"""Decides which garbage of a drive loses its grace period because a quota applies to it. Performs no I/O."""
 
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Sequence

@@ -1,7 +1,7 @@
 """The partitions of the layout, their positions and their erasure codes.
 
 A hash of the key divides the objects into partitions. Each partition is held by an erasure set, which is an ordered
-list of n = k + m drives, interleaved across machines. A drive usually belongs to many erasure sets (ADR 55).
+list of n = k + m drives, interleaved across machines. A drive usually belongs to many erasure sets.
 """
 
 import enum

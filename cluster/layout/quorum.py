@@ -96,7 +96,7 @@ def data_shards(k: int, m: int, *, live: int, full: int, lost: int = 0) -> int |
 
     An offline drive receives its shard when it returns, but a full drive may never do so. Each full drive therefore
     costs one data shard, so that the other drives still hold m parity shards, and the body survives as many drive and
-    machine losses as any other (ADR 19). The result is None if the partition cannot store the body.
+    machine losses as any other. The result is None if the partition cannot store the body.
     """
     adaptive = adaptive_data_shards(k, m, live, lost)
     return None if adaptive is None or full >= k else min(adaptive, k - full)

@@ -1,4 +1,4 @@
-"""Reads the usage of buckets from the totals that the drives keep (ADR 37).
+"""Reads the usage of buckets from the totals that the drives keep.
 
 Every voting drive of a partition has a row for each of its keys, so one drive for each partition is enough, and no
 object is counted twice while it moves. The others of a read quorum are asked too, because their hints show whether

@@ -8,7 +8,7 @@ from cluster.layout.forks import OUTBOUND_WORK
 
 
 class OutboundWork:
-    """Outbound work is off in a fork (ADR 63), and in a node that may be a copy (ADR 66), until it is promoted."""
+    """Outbound work is off in a fork, and in a node that may be a copy (ADR 66), until it is promoted."""
 
     def __init__(self, layout: Callable[[], Layout]) -> None:
         self._layout = layout

@@ -5,7 +5,7 @@ was made. These versions are deleted, so that they are absent instead of unreada
 another, the drive has put that back when it was opened.
 
 A version that was moved from MinIO's files may lack its shards although no client has changed it. It stays, because its
-deletion would make older data current, and would let a resumed move unlink its original (ADR 118).
+deletion would make older data current, and would let a resumed move unlink its original (ADR 117).
 """
 
 import os

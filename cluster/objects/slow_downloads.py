@@ -1,4 +1,4 @@
-"""Tells the drives which bodies have a reader, which they cannot see while its client pauses (ADR 119)."""
+"""Tells the drives which bodies have a reader, which they cannot see while its client pauses."""
 
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""The system document that records the scrub of each tier, and the copies that are known to be lost (ADR 62)."""
+"""The system document that records the scrub of each tier, and the copies that are known to be lost."""
 
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress

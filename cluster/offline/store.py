@@ -1,4 +1,4 @@
-"""Lists and reads the objects of a stopped store from its remaining drives (ADR 20). All I/O blocks."""
+"""Lists and reads the objects of a stopped store from its remaining drives. All I/O blocks."""
 
 import functools
 from collections.abc import Callable, Iterator, Sequence

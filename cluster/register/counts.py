@@ -1,4 +1,4 @@
-"""Defines what a register adds to the usage of its bucket, and the messages that read a drive's totals (ADR 37).
+"""Defines what a register adds to the usage of its bucket, and the messages that read a drive's totals.
 
 A drive stores the counts of each row with the row, and updates the total of its bucket and its tag in the same
 transaction. The totals therefore always equal the sum over the drive's rows, whichever way these have come or gone.

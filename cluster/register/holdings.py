@@ -1,4 +1,4 @@
-"""What the layout makes of one drive: the partitions that it holds, and those whose rows it must delete (ADR 55).
+"""What the layout makes of one drive: the partitions that it holds, and those whose rows it must delete.
 
 A drive has one index for all its partitions. The flags of each row carry a *tag*, which names the partition that the
 row had when it was last written. The tag selects the totals to which the row is added.

@@ -1,4 +1,4 @@
-"""Maps a row to the partition that stores it (ADR 55).
+"""Maps a row to the partition that stores it.
 
 Rows that a drive needs together, or that one request scans, have the same hash: an object with its parts and its spill
 registers, a shared body with its referrers, and the segments of a queue. The shards of a body follow its owner's row.

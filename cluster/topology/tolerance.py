@@ -1,7 +1,7 @@
 """Computes how many drives, disks, machines and zones a layout can lose.
 
 This is the only such computation. The status, the metrics, the stop gate, the plans and the rebalancer all use it, on
-the present layout or on one that they expect (ADR 78).
+the present layout or on one that they expect (I34).
 
 Requests succeed while all of their thresholds are met. A threshold requires at least t of the drives M, so it takes
 |M| - t + 1 drive failures to break it. The failures of larger domains reach that number soonest if the domains with the

@@ -1,4 +1,4 @@
-"""Writes server access logs into buckets (ADR 52).
+"""Writes server access logs into buckets.
 
 In every process, `logger` turns each answered request into a record (`lines`), collects the records in memory
 (`batches`), and writes each batch with an ordinary PutObject. `configuration` and `target` say where a log goes.

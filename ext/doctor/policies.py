@@ -1,4 +1,4 @@
-"""Names the stored policies that would be refused if they were written now (ADR 82)."""
+"""Names the stored policies that would be refused if they were written now."""
 
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -1,4 +1,4 @@
-"""Creates join tokens that end with the credential of their maker (ADR 83)."""
+"""Creates join tokens that end with the credential of their maker (ADR 40)."""
 
 from cluster.admin.api.nodes import CreateJoinToken, NewJoinToken
 from cluster.admin.handlers.nodes import check_token_request, create_join_token, require_join_server

@@ -1,4 +1,4 @@
-"""Decides again whether the caller who has assumed a role may do so, whenever its records are read again (ADR 83)."""
+"""Decides again whether the caller who has assumed a role may do so, whenever its records are read again (ADR 40)."""
 
 from cluster.access.records import Role
 from cluster.access.resolve import Holder

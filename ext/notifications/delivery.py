@@ -1,4 +1,4 @@
-"""Takes the changes in the queue of each target from the change feed, and sends their messages (ADR 46).
+"""Takes the changes in the queue of each target from the change feed, and sends their messages.
 
 The feed decides which node does this, and when a batch is offered again.
 """

@@ -1,4 +1,4 @@
-"""The ways in which other servers name targets and events, and format messages (ADR 65).
+"""The ways in which other servers name targets and events, and format messages (ADR 42).
 
 A rule chooses a dialect by the ARN with which it names its target. An extension adds one among its `contributions`.
 """

@@ -1,4 +1,4 @@
-"""Turns the reads that one process has answered into events (ADR 46).
+"""Turns the reads that one process has answered into events.
 
 A read commits nothing, so its event waits in memory for a moment, and then joins the durable queue of its target in a
 batch. A read is therefore never delayed or failed by its event, and a process that is killed loses that batch.

@@ -1,4 +1,4 @@
-"""Shows the events of a bucket as they happen, on any node (ADR 46).
+"""Shows the events of a bucket as they happen, on any node.
 
 While a bucket is watched, every process keeps the recent changes that it has committed to it in memory, and the watcher
 polls all of them. Nothing is written to a drive, so a watcher cannot delay a writer.

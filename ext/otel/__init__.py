@@ -1,1 +1,1 @@
-"""The optional extension `otel`: sends traces and metrics to an OpenTelemetry collector by OTLP over HTTP (ADR 36)."""
+"""The optional extension `otel`: sends traces and metrics to an OpenTelemetry collector by OTLP over HTTP."""

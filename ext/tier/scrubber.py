@@ -1,4 +1,4 @@
-"""Checks that the copies on the tiers exist, verifies a share of them, and lists those that are lost (ADR 62).
+"""Checks that the copies on the tiers exist, verifies a share of them, and lists those that are lost.
 
 One node lists the versions of all buckets, a page at a time. All progress is in a system document, so any other node
 can take over. It is safe for two to run at once.

@@ -1,1 +1,1 @@
-"""Serves the public objects of buckets as static websites (ADR 52)."""
+"""Serves the public objects of buckets as static websites."""

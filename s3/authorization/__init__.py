@@ -1,1 +1,1 @@
-"""Authorization of requests: gathers the policies, ACLs and condition keys that apply, and decides (ADR 26)."""
+"""Authorization of requests: gathers the policies, ACLs and condition keys that apply, and decides."""

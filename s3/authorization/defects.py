@@ -1,4 +1,4 @@
-"""Finds the restrictions in a policy that can have no effect (ADR 82).
+"""Finds the restrictions in a policy that can have no effect.
 
 A restriction is a part of a policy that withholds access when it matches: the actions, resources and positive
 conditions of a Deny, and the NotAction, NotResource and negated conditions of an Allow. A part that only fails to grant

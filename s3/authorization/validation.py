@@ -1,4 +1,4 @@
-"""Decides whether a policy may be written, for each kind of policy (ADR 82).
+"""Decides whether a policy may be written, for each kind of policy.
 
 These checks are stricter than parsing, so that a policy which an earlier version has stored stays in force. All
 functions raise PolicyError. See KnownActions for the argument `actions`.

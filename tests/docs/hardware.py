@@ -42,8 +42,7 @@ and messages, so split a running store only when its storage processes are the l
 `storectl_storage_process_cpu_seconds_total` rises by more than {figures.STORAGE_LOAD_LIMIT} a second.
 `storectl doctor` then warns, and so does [an alert](../how-to/alerts.md#storectlstorageprocessbusy).
 
-A running store [is split](../how-to/several-nodes-on-a-machine.md#split-a-running-store) without downtime. You name the
-machine of every node, start the new nodes, and move the disks to them one by one.
+A running store [is split](../how-to/several-nodes-on-a-machine.md#split-a-running-store) without downtime.
 
 ## Disks and file systems
 

@@ -1,4 +1,4 @@
-"""All worlds of the simulator, and their shares of the seeds. docs/simulation.md describes them."""
+"""All worlds of the simulator, and their shares of the seeds. docs/simulation.md gives an overview."""
 
 from collections.abc import Callable, Sequence
 

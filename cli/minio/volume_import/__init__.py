@@ -1,4 +1,4 @@
-"""Imports MinIO's volumes in place, while the node serves clients (ADR 117, ADR 118).
+"""Imports MinIO's volumes in place, while the node serves clients (ADR 117).
 
 start/      before the first client: the identities, the buckets, and the reasons to refuse
 gate        gives a key its record when a request first touches it, through `keys` and `pages`

@@ -1,6 +1,6 @@
 """Reads the data of external versions from MinIO's files, and verifies it where that is cheap.
 
-MinIO's own checksum is too slow in Python (ADR 94), so the ETag has to do. A small version is verified before its first
+MinIO's own checksum is too slow in Python, so the ETag has to do. A small version is verified before its first
 byte, and a larger one before its last block if all of it is read. A range of a larger one is not verified, and neither
 is a plain file, which may have been edited.
 """

@@ -36,7 +36,7 @@ class HeadRow(msgspec.Struct, frozen=True, gc=False):
     state: bytes
     bodies: bytes
     counts: Counts = NO_COUNTS  # written for the totals of its bucket, and never read back
-    is_corrupt: bool = False  # it is to be stored with a wrong checksum (ADR 80)
+    is_corrupt: bool = False  # it is to be stored with a wrong checksum (I35)
 
     @property
     def crc(self) -> int:

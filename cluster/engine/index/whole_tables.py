@@ -37,7 +37,7 @@ class TablePiece(NamedTuple):
 
     @property
     def has_placeholder(self) -> bool:
-        """Whether a row stands for a register that is lost (ADR 80)."""
+        """Whether a row stands for a register that is lost (I35)."""
         return self.table == "head" and not all(row[3] for row in self.rows)
 
 
@@ -141,7 +141,7 @@ def _check_rows(db: apsw.Connection, table: str, rows: Sequence[tuple[Any, ...]]
     is_intact = True
     if table == "head":
         for key, ballot, _, state, bodies, crc, *_ in rows:
-            is_placeholder = not state  # it fails its checksum on purpose (ADR 80)
+            is_placeholder = not state  # it fails its checksum on purpose (I35)
             is_intact &= is_placeholder or crc == crc32c.crc32c(key + ballot + state + bodies)
             body_rowids.update(unpack_bodies(bodies).values())
     elif table == "shard":

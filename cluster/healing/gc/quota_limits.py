@@ -1,4 +1,4 @@
-"""Limits the garbage of buckets with a quota, so that overwriting or deleting does not multiply the quota (ADR 119).
+"""Limits the garbage of buckets with a quota, so that overwriting or deleting does not multiply the quota.
 
 The drives know neither quotas nor their holders. Their node reads these whenever a drive has new garbage.
 """

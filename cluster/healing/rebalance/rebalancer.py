@@ -1,4 +1,4 @@
-"""Keeps the partitions spread over the usable drives (ADR 55).
+"""Keeps the partitions spread over the usable drives.
 
 The first reachable node does this. It lists new drives, marks drives as failed and as returned, runs the planner when
 the usable drives have changed, begins and ends the planned moves, and leads a change of the code. The nodes of the new

@@ -7,7 +7,7 @@ The previous drive deletes its shards once the position is complete (I32). In a 
 and it may have a shard without its row, if neither that nor a hint has reached it. So the new drive finally goes
 through the shards of the previous one, and looks up each that it does not have.
 
-A body that is damaged beyond repair does not keep a position incomplete. Its shard moves as it is (ADR 80).
+A body that is damaged beyond repair does not keep a position incomplete. Its shard moves as it is (I35).
 """
 
 from collections.abc import Callable, Collection, Mapping

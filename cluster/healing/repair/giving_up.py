@@ -1,4 +1,4 @@
-"""Deletes what is damaged beyond repair, at an operator's request and regardless of object lock (ADR 80).
+"""Deletes what is damaged beyond repair, at an operator's request and regardless of object lock (I35).
 
 The loss is always proved anew from the drives. The repair queues are no evidence, because they also list shards that
 are only late, and shards that were unreadable for a while (I35).

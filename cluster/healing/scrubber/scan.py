@@ -2,7 +2,7 @@
 
 Corrupt shards, shards whose file is missing, and referenced shards that the drive lacks are added to the repair queue.
 Corrupt rows become missing rows. Old shards to which no local record refers get a reference check. The index and the
-other files are read from the disk first, while the page cache may still have what the disk has lost (ADR 88).
+other files are read from the disk first, while the page cache may still have what the disk has lost.
 """
 
 from collections import deque

@@ -201,7 +201,7 @@ class Objects(Protocol):
         *,
         cause: Cause = NO_CAUSE,
     ) -> int | None:
-        """Overwrites the current `version` with its own data and other attributes, in one commit (ADR 119).
+        """Overwrites the current `version` with its own data and other attributes, in one commit.
 
         Returns the new modification time in milliseconds, or None if the caller has to copy the data. That is so if
         the bucket is versioned, the attributes are the same, the version has changed, or `expect` does not hold.

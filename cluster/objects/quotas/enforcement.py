@@ -3,7 +3,7 @@
 A process reads the usage from the totals of the drives, and the unfinished uploads of other processes from their
 reports. It relies on both for one second. To this it adds its own writes since then, and what its running requests have
 reserved. Several processes together can therefore exceed a quota by what they write in a second. A process that dies
-takes no counts with it (ADR 37).
+takes no counts with it.
 """
 
 import math

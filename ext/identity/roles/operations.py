@@ -14,7 +14,7 @@ from s3.policies.principals import PrincipalName, named_principals, role_arn, wi
 
 
 async def shown_trust_policy(directory: Directory, role: Role) -> str:
-    """Returns the trust policy of a role, with ids in the place of principals that have been removed (ADR 29)."""
+    """Returns the trust policy of a role, with ids in the place of principals that have been removed."""
     removed = {
         PrincipalName(account, name): bound
         for account, name, bound in role.trusted_ids

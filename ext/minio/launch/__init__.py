@@ -1,1 +1,1 @@
-"""Translates the command line and the environment of `minio server` into the settings of a node (ADR 64)."""
+"""Translates the command line and the environment of `minio server` into the settings of a node."""

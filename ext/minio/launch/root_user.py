@@ -31,7 +31,7 @@ class MinioRootMissing(msgspec.Struct, frozen=True):
 def translate_root(variables: Variables, *, allow_well_known: bool) -> dict[str, str]:
     """Returns the environment with the pair under our names, if there is one, and no longer under MinIO's.
 
-    A well-known secret that is given is allowed, unless the setting forbids it explicitly (ADR 64).
+    A well-known secret that is given is allowed, unless the setting forbids it explicitly.
     Files are read now, because the node may not be able to after it has changed its user. Raises ConfigError.
     """
     environment = {

@@ -1,4 +1,4 @@
-"""The scrub of a tier finds missing and corrupt copies, and every view of the store's health names them (ADR 62)."""
+"""The scrub of a tier finds missing and corrupt copies, and every view of the store's health names them."""
 
 import json
 import random

@@ -4,6 +4,7 @@
 """
 
 import re
+from collections import defaultdict
 
 import botocore.session
 
@@ -137,7 +138,7 @@ CRC64NVME has the type `FULL_OBJECT`, CRC32 and CRC32C have either type, and the
 
 ## Operations
 
-| Operation | Supported |
+| Operations | Supported |
 |---|---|
 """
 
@@ -171,10 +172,11 @@ def answer_of(model) -> str:
 def write() -> str:
     """Returns the text of the document."""
     service = botocore.session.get_session().get_service_model("s3")
-    rows = [
-        f"| {name} | {answer_of(service.operation_model(name))} |"
-        for name in service.operation_names
-    ]
+    names_by_answer = defaultdict(list)
+    for name in service.operation_names:
+        names_by_answer[answer_of(service.operation_model(name))].append(name)
+    answers = sorted(names_by_answer, key=lambda answer: answer[0], reverse=True)  # yes before no
+    rows = [f"| {', '.join(names_by_answer[answer])} | {answer} |" for answer in answers]
     return HEAD + "\n".join(rows) + "\n"
 
 

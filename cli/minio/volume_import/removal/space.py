@@ -1,4 +1,4 @@
-"""Computes whether the move fits into the volumes, in bytes and in inodes, at each step and at its end (ADR 118).
+"""Computes whether the move fits into the volumes, in bytes and in inodes, at each step and at its end (ADR 117).
 
 It follows the order of the move. First the files of the keys that need no copy are removed. Then each other version is
 copied, and its files are removed.

@@ -1,4 +1,4 @@
-"""Returns the free pages of an index to the file system, by punching holes into its file (I29, ADR 58).
+"""Returns the free pages of an index to the file system, by punching holes into its file (I29).
 
 The database does not change, so this needs no free space and no transaction, and a power cut may undo any part of it.
 """

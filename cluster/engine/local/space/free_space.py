@@ -1,4 +1,4 @@
-"""The pure policy that decides whether a drive has enough free space for more data (ADR 19)."""
+"""The pure policy that decides whether a drive has enough free space for more data."""
 
 from collections import Counter
 from collections.abc import Collection, Container, Hashable

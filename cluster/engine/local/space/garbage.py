@@ -96,7 +96,7 @@ class GarbageCollector:
         return self._throttle.switch.is_paused and self._may_be_copied()
 
     async def free_space_for(self, size: int, *, in_index: bool) -> None:
-        """Removes garbage that nobody reads until a shard of `size` bytes fits (ADR 119). Raises as `run`."""
+        """Removes garbage that nobody reads until a shard of `size` bytes fits. Raises as `run`."""
         is_needed = partial(self._space.is_tight, size, in_index=in_index)
         # Young garbage may have readers that are not known yet, so it is removed last.
         for age_ms in _YOUNG_MS, 0:
