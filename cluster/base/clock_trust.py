@@ -189,15 +189,23 @@ def is_confirmed(clock: ClockReading, others: Collection[ClockReading], nodes: i
     return 2 * agreeing > nodes and 2 * agreeing_witnesses > len(witnesses)
 
 
-def find_common_jump_ms(clock: ClockReading, heard: Collection[ClockReading], nodes: int) -> int:
-    """Returns how far a majority of the `nodes` has jumped forward to the time of `clock`, or 0 if it has not.
+def has_steady_majority(clock: ClockReading, heard: Collection[ClockReading], nodes: int) -> bool:
+    """Returns whether most of the cluster's `nodes` show the time of `clock` without having jumped to it."""
+    steady = [other for other in heard if not other.jumped_ms and clock.agrees_with(other)]
+    return 2 * len(steady) > nodes
 
-    `nodes` is the size of the cluster, and `heard` are the known readings. Of their jumps, the smallest is returned.
+
+def find_shared_jump_ms(clock: ClockReading, others: Collection[ClockReading], nodes: int) -> int:
+    """Returns the smallest forward jump by which one of the `others` has reached the time of `clock`.
+
+    It returns 0 if there is none, or if a majority of the cluster's `nodes` has that time without a jump.
     """
+    if has_steady_majority(clock, [clock, *others], nodes):
+        return 0
     sizes_ms = [
-        other.jumped_ms for other in heard if other.jumped_ms > 0 and clock.agrees_with(other)
+        other.jumped_ms for other in others if other.jumped_ms > 0 and clock.agrees_with(other)
     ]
-    return min(sizes_ms) if 2 * len(sizes_ms) > nodes else 0
+    return min(sizes_ms, default=0)
 
 
 def judge_clock(clock: ClockReading, heard: Collection[ClockReading], now_ms: int) -> ClockVerdict:

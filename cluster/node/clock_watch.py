@@ -18,7 +18,8 @@ from cluster.base.clock_trust import (
     ClockVerdict,
     ForwardJump,
     JumpDetector,
-    find_common_jump_ms,
+    find_shared_jump_ms,
+    has_steady_majority,
     is_confirmed,
     judge_clock,
 )
@@ -194,7 +195,7 @@ class ClockWatch:
         return self._runtime.wall_ms() - self._runtime.steady_ms()
 
     def _share_doubt(self, peers: Mapping[NodeId, ClockReading]) -> None:
-        """Distrusts this clock if it shows the same time as a majority of clocks that have jumped.
+        """Distrusts this clock if it shows the same time as a clock that has jumped, and no majority vouches for it.
 
         A node that has started after such a jump has not seen it. The check runs whenever a peer is heard for the first
         time.
@@ -203,15 +204,15 @@ class ClockWatch:
             return
         self._met.update(peers)
         own = self.own()
-        size_ms = find_common_jump_ms(own, peers.values(), len(self._layout().nodes))
+        size_ms = find_shared_jump_ms(own, peers.values(), len(self._layout().nodes))
         if size_ms and not own.jumped_ms:
             self._detector.doubt(size_ms, self._runtime.steady_ms())
 
     def _accept_if_confirmed(self) -> None:
         """Accepts a jump of this clock as a correction if the clocks of the peers confirm the new time.
 
-        If a majority has jumped together, a peer that has started afterwards confirms nothing, because it may have the
-        same faulty time server.
+        A peer that has started after a forward jump may have the same faulty time server. It therefore confirms the
+        jump only as part of a majority whose clocks have not jumped.
         """
         own = self.own()
         peers = self._read_peers()
@@ -223,7 +224,7 @@ class ClockWatch:
         }
         node_count = len(self._layout().nodes)
         confirming = list(peers.values())
-        if find_common_jump_ms(own, [own, *confirming], node_count):
+        if own.jumped_ms > 0 and not has_steady_majority(own, confirming, node_count):
             confirming = [peers[peer] for peer in self._witnesses]
         if own.jumped_ms and is_confirmed(own, confirming, node_count):
             self._detector.accept(own.offset_ms, self._runtime.steady_ms())

@@ -123,6 +123,24 @@ def test_a_node_that_starts_after_the_others_have_jumped_shares_their_doubt(way_
     run(scenario)
 
 
+@pytest.mark.parametrize("is_first_down", [False, True])
+def test_one_jump_and_one_start_with_its_time_make_no_trusted_majority(is_first_down):
+    async def scenario(world, bucket):
+        async with trio.open_nursery() as nursery:
+            if is_first_down:
+                nursery.start_soon(world.crash, FIRST, 60)
+            nursery.start_soon(world.crash, THIRD, 10)
+            await trio.sleep(5)
+            world.set_clocks([SECOND, THIRD], 60 * DAY_MS)
+        await named(world)
+        for node in SECOND, THIRD:
+            assert world.processes[node].core.clock_verdict().ahead_ms >= 60 * DAY_MS - 1000
+        world.set_clocks(NODES, 0)
+        assert await named(world) == set()
+
+    run(scenario)
+
+
 def test_a_node_that_had_the_new_time_before_the_others_confirms_their_jump():
     async def scenario(world, bucket):
         world.set_clocks([FIRST, SECOND], -60 * DAY_MS)
