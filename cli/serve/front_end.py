@@ -241,10 +241,16 @@ def _make_service(
 
 
 def client_limits(config: Config, max_connections: int) -> ServerSettings:
-    """Returns the limits for the clients of a listener."""
+    """Returns the limits for the clients of a listener.
+
+    If it can hold fewer connections than `s3.max_connections`, one address gets at most half of them.
+    """
+    per_address = config.max_connections_per_address
+    if max_connections < config.max_connections:
+        per_address = min(per_address, max(1, max_connections // 2))
     return ServerSettings(
         max_connections=max_connections,
-        max_connections_per_address=config.max_connections_per_address,
+        max_connections_per_address=per_address,
         head_seconds=config.head_seconds,
         idle_seconds=config.idle_seconds,
         upload_pause_seconds=config.upload_pause_seconds,
