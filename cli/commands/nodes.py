@@ -112,7 +112,10 @@ def node_revoke(*, name: str, yes: bool, force: bool, state: Path | None, as_jso
         paragraph(f"This shuts {listed} out permanently. To join again, a node needs empty drives.")
         if plan.holds_data:
             paragraph("The store survives fewer failures, or none, until that data is rebuilt.")
-        paragraph("Join tokens, and the cluster secrets of all members, will admit no more nodes.")
+        paragraph(
+            "Join tokens, and the cluster secrets of the remaining members, will admit no more nodes. Make the next "
+            "cluster secret afterwards, because the store cannot refuse one that only a revoked node has used."
+        )
     for warning in plan.warnings:
         warn(warning)
     confirm(yes=yes)

@@ -174,7 +174,7 @@ def _warn_of_secrets(node: Node) -> Iterator[str]:
     if node.member is not None and node.member.is_secret_revoked:
         yield (
             "the cluster secret of this node admits no new node, because a revoked node may know it: join with "
-            "`storectl node token`, and give all nodes a new secret at their next restart"
+            "`storectl node token`, and restart all nodes with a secret that you make after the revocation"
         )
     if node.rotation.record.rotation is not None:
         yield "a rotation of the cluster's secrets has not ended: `storectl cluster secrets` shows what it waits for"

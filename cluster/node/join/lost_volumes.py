@@ -48,7 +48,7 @@ from cluster.transport.join_channel import MAX_REPLY_BYTES, open_unverified_chan
 from cluster.transport.tls.identity import Authority
 
 _ANSWER_SECONDS = 10.0  # a member may need five of them to find that a node is not running
-_NO_MEMBER = "no member with the same cluster secret answers"
+_NO_MEMBER = "no member answers that has the same cluster secret, and has not revoked it"
 
 
 class StateFetched(msgspec.Struct, frozen=True):
