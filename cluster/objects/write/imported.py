@@ -51,6 +51,21 @@ def insertion_of(imported: Imported | None) -> Insertion | None:
     )
 
 
+async def redirect_to_gap(
+    registers: RegisterClient, ref: RegisterRef, mutation: PutVersion | CompleteUpload
+) -> PutVersion | CompleteUpload:
+    """Turns the replacement of a null version into an insertion if that is the gap for the imported version.
+
+    Without versioning, a request cannot name the gap, and a replacement would undo the changes to its tags and its ACL.
+    """
+    reading = await registers.read(ref)
+    insertion = Insertion(order=b"", is_null=True, revives=True)
+    gap = find_inserted(insertion, reading.state)
+    if gap is None or not _has_same_second(gap, mutation.version):
+        return mutation
+    return replace(mutation, insertion=insertion)
+
+
 async def commit_imported(
     registers: RegisterClient,
     ref: RegisterRef,
@@ -157,10 +172,14 @@ def _fill(gap: Version, version: Version, fill_gap: FillGap | None) -> Version:
         raise GapKeptError(
             "This version is a gap of the import from MinIO. Only an administrator can fill it, with its data."
         )
-    if version.mtime_ms // 1000 != gap.mtime_ms // 1000:
+    if not _has_same_second(gap, version):
         raise GapKeptError("This version is a gap of the import from MinIO, and has another time.")
     attributes = fill_gap(gap.attributes, version.attributes)
     return replace(version, attributes=attributes, mtime_ms=gap.mtime_ms, is_replica=False)
+
+
+def _has_same_second(gap: Version, version: Version) -> bool:
+    return version.mtime_ms // 1000 == gap.mtime_ms // 1000
 
 
 async def _aim_at_gap(

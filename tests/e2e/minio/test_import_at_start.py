@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import signal
+from contextlib import closing
 
 import httpx2
 import pytest
@@ -14,8 +15,9 @@ from cli.minio.volume_reader.opening import open_volume
 from cli.s3_client import S3Refusal, send_s3
 from cli.serve.directories import launch_in
 from cluster.base.errors import ConfigError
+from s3.objects.imports import IMPORTED_TIME
 from tests.support.e2e.moves import mounted
-from tests.support.migrate.stores import migrate
+from tests.support.migrate.stores import connect, migrate
 from tests.support.minio.importing import (
     advised_variable,
     clone_key,
@@ -259,3 +261,23 @@ def test_a_store_that_an_older_version_has_formed_does_not_hide_the_imported_one
         (home / "storectl-drive").mkdir(parents=True)
     with pytest.raises(ConfigError, match="two stores"):
         launch_in([str(tmp_path)], imports=True)
+
+
+def test_a_gap_in_a_bucket_without_versioning_keeps_its_tags_when_it_is_filled(tmp_path):
+    server = server_on("gaps", tmp_path)
+    where = {"Bucket": "gaps", "Key": "compressed.txt"}
+    tags = [{"Key": "public", "Value": "no"}]
+    with server.serving(STORECTL_IMPORT_ACCEPTED_GAPS="99"), closing(connect(server)) as s3:
+        s3.put_object_tagging(**where, Tagging={"TagSet": tags})
+        gap = s3.list_objects_v2(Bucket="gaps")["Contents"][0]
+        headers = {
+            IMPORTED_TIME: gap["LastModified"].isoformat(),
+            "if-match": gap["ETag"],
+            "x-amz-tagging": "public=yes",
+        }
+        for status in 200, 412:
+            assert server.ask("PUT", "/gaps/compressed.txt", b"filled", "", headers)[0] == status
+        assert server.ask("GET", "/gaps/compressed.txt") == (200, b"filled")
+        assert s3.get_object_tagging(**where)["TagSet"] == tags
+        versions = s3.list_object_versions(Bucket="gaps", Prefix="compressed.txt")["Versions"]
+        assert [version["VersionId"] for version in versions] == ["null"]
