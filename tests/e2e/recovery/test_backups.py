@@ -327,6 +327,34 @@ def test_a_key_falls_back_to_the_version_whose_data_the_copy_has(tmp_path, is_la
         check()
 
 
+@pytest.mark.parametrize("is_overlapping", [True, False])
+def test_a_copy_that_overlaps_a_stop_is_told_from_an_unfinished_restore(tmp_path, is_overlapping):
+    original = tmp_path / "original"
+    with running_node(tmp_path / "volume", drives=1) as node:
+        shards = node.drive(1) / "shards"
+        ask(node, "PUT", "/data")
+        ask(node, "PUT", "/data/key", b"old" * 70_000)
+        shutil.copytree(shards, tmp_path / "early")
+        copied_at = time.time()
+        block_until(lambda: time.time() > copied_at + 0.5)  # a directory takes 256 ms of files
+        before = list_shards(node)
+        ask(node, "PUT", "/data/key", b"new" * 70_000)
+        (latest,) = list_shards(node) - before
+        node.stop()
+        node.root.rename(original)
+        shutil.copytree(original, node.root)
+        if is_overlapping:
+            shutil.rmtree(shards)
+            (tmp_path / "early").rename(shards)
+        else:
+            latest.unlink()
+        node.start()
+        assert ("RecoveredFromCopy" in node.log.read_text()) == is_overlapping
+        if is_overlapping:
+            assert ask(node, "GET", "/data/key") == (200, b"old" * 70_000)
+            assert read_report(node, OLDER_OBJECTS_FILE) == ["/data/key"]
+
+
 def list_shards(node):
     return set(node.drive(1).glob("shards/*/*"))
 

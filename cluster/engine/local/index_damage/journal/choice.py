@@ -54,11 +54,16 @@ class JournalEvidence:
         return self.index.commit - self.end.entry.commit
 
     @property
+    def is_copy(self) -> bool:
+        """Whether the index or the journal was copied, from a running or a stopped store."""
+        return self.index.is_copied or self.is_journal_copied
+
+    @property
     def is_live_copy(self) -> bool:
         """Whether the files are copies from different times, so that any of them may be ahead of the others."""
         has_other_commits = self.index.commit != 0 and self.lead != 0
         was_stopped = self.end.phase is JournalPhase.CLOSED and not has_other_commits
-        return (self.index.is_copied or self.is_journal_copied) and not was_stopped
+        return self.is_copy and not was_stopped
 
     @property
     def is_outdated(self) -> bool:

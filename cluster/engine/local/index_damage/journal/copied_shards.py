@@ -6,7 +6,7 @@ from pathlib import Path
 import attrs
 
 from cluster.base.ids import ClusterId, DataId, RowKey, data_id_hlc
-from cluster.engine.index.rows import HeadRow, unpack_bodies
+from cluster.engine.index.rows import HeadRow, ShardRow, unpack_bodies
 from cluster.engine.index.sqlite import Index
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.shards.files import (
@@ -21,6 +21,7 @@ from cluster.register.age_rule import MAX_PUT_MS
 from cluster.register.records import KeyState, Part, Version, decode_state, named_parts
 
 _ROWS_AT_A_TIME = 1024
+_MTIME_LAG_MS = 50  # the kernel dates files by a coarse clock
 _IS_AWAITED = "SELECT count(*) FROM heal WHERE data_id=?"  # a record names it (I17)
 
 
@@ -102,3 +103,31 @@ class CopiedShards:
         if is_incomplete(path, self._cluster, self._files):
             return False
         return not self._index.connection.execute(_IS_AWAITED, (data_id,)).get
+
+
+def were_shards_copied_earlier(root: Path, index: Index, as_of_ms: int) -> bool:
+    """Returns whether the mtimes show that a shard was copied before it was complete. Raises OSError or apsw.Error.
+
+    `as_of_ms` is the time of the state that the index has, and the shards of the day before that are examined. A
+    missing file alone proves nothing, because a restore may be unfinished, and its versions must not be deleted then.
+    """
+    after = DataId(max(0, as_of_ms - MAX_PUT_MS).to_bytes(6))
+    while rows := index.shards_after(after, _ROWS_AT_A_TIME):
+        if any(_was_copied_earlier(root, row, as_of_ms) for row in rows):
+            return True
+        after = rows[-1].data_id
+    return False
+
+
+def _was_copied_earlier(root: Path, row: ShardRow, as_of_ms: int) -> bool:
+    """Returns whether the file of a row was copied while it was written, or its directory before that."""
+    begun_ms = data_id_hlc(row.data_id)
+    if row.body is not None or begun_ms > as_of_ms:
+        return False
+    path = shard_path(root, row.data_id, row.position)
+    with suppress(FileNotFoundError):
+        status = path.stat()
+        return status.st_size < row.payload_bytes and status.st_mtime * 1000 < as_of_ms
+    with suppress(FileNotFoundError):
+        return path.parent.stat().st_mtime * 1000 < begun_ms - _MTIME_LAG_MS
+    return False

@@ -17,6 +17,7 @@ from cluster.engine.local.external.location import NEXT_INDEX, switch_index
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.index_damage.copied_index import is_backdated, is_index_copied
 from cluster.engine.local.index_damage.journal.choice import COPIED, FoundIndex, JournalEvidence
+from cluster.engine.local.index_damage.journal.copied_shards import were_shards_copied_earlier
 from cluster.engine.local.index_damage.journal.entries import (
     JOURNAL_FILE,
     DamagedJournalError,
@@ -146,7 +147,20 @@ class IndexOpening:
             unjournaled=unjournaled,
             is_journal_copied=is_journal_copied,
         )
-        return self._keep_or_rebuild(evidence, has_failed=has_failed)
+        prepared = self._keep_or_rebuild(evidence, has_failed=has_failed)
+        if evidence.is_copy and not prepared.is_live_copy and self._overlaps_stop(end):
+            return attrs.evolve(prepared, is_live_copy=True)
+        return prepared
+
+    def _overlaps_stop(self, end: JournalEnd) -> bool:
+        """Returns whether the copy has the index of a stopped store, but shard files from while that still ran."""
+        try:
+            with self._open() as index:
+                return were_shards_copied_earlier(self._root, index, end.entry.time_ms)
+        except apsw.Error as error:
+            if classify_error(error) is not ErrorClass.BROKEN:
+                raise
+            return False
 
     def _may_predate_growth(self, end: JournalEnd, acknowledged: int, *, is_copied: bool) -> bool:
         """Returns whether the journal of a node that knows of other drives may be from before these were used.
