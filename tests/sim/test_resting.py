@@ -7,6 +7,8 @@ import trio
 
 from cluster.base import activity
 from cluster.base.activity import ActivitySignal
+from cluster.healing.rebalance.rebalancer import Rebalancer
+from cluster.healing.settings import HealingSettings
 from cluster.register.keys import object_row
 from cluster.rpc import messages as rpc
 from cluster.rpc.node import RemoteNode
@@ -116,3 +118,42 @@ def test_a_resting_node_repairs_without_the_safety_net(monkeypatch, fault):
 def test_the_safety_net_makes_up_for_missed_wakeups(monkeypatch, fault):
     monkeypatch.setattr(ActivitySignal, "note", lambda _: None)
     simulate(scripted_scenario(PLAN, fault, 1), seed=1, limit=SETTLE_SECONDS + 70)
+
+
+def test_a_paused_first_node_plans_its_return_although_it_has_missed_its_absence():
+    healing = HealingSettings(rebuild_node_seconds=10)
+    plan = Plan(nodes=4, first_drives=8, healing=healing, grow_after_seconds=10)
+
+    async def work(world):
+        await store_and_rest(world)
+        world.nursery.start_soon(world.run_cleanup)
+        first, second = world.processes[1].core, world.processes[2].core
+        resumed = trio.Event()
+
+        def paused(usual):
+            async def step(rebalancer, layout):
+                if rebalancer is first.rebalancer:
+                    await resumed.wait()
+                    return True
+                return await usual(rebalancer, layout)
+
+            return step
+
+        async def wait_until_first_has_positions(has_positions):
+            with trio.fail_after(300):
+                while True:
+                    layout = second.layout
+                    used = [layout.positions_of(drive.drive_id) for drive in world.drives_on(1)]
+                    if any(used) == has_positions and not layout.has_moves:
+                        return
+                    await trio.sleep(1)
+
+        with replaced(Rebalancer, "_step", paused):
+            world.cut_off(1)
+            await wait_until_first_has_positions(False)
+            world.network.heal()
+            await trio.sleep(30)
+        resumed.set()
+        await wait_until_first_has_positions(True)
+
+    simulate(scripted_scenario(plan, work, 1), seed=1)

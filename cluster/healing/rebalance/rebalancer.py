@@ -43,7 +43,7 @@ from cluster.healing.rebalance.system_spreading import SystemSetSpreader
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
 from cluster.layout.members import DriveEntry
-from cluster.layout.partitions import Code, CodeChange, DriveRef
+from cluster.layout.partitions import Code, CodeChange, DriveRef, Partition
 from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.agreement import LayoutAgreement
@@ -85,7 +85,9 @@ class _PlanInputs(NamedTuple):
 
     disks: tuple[Disk, ...]
     code_change: CodeChange | None
-    has_moves: bool  # so that the planner runs once more when all moves have ended
+    # Where the data is, or None during moves. The planner thus runs once more after any moves, even if another node
+    # has made them while this one was paused.
+    partitions: tuple[Partition, ...] | None
     # The epoch of a layout whose plan cannot be carried out, or else 0. Each such layout gets one attempt.
     stuck_epoch: int
 
@@ -432,7 +434,10 @@ class Rebalancer:
         usable = {disk.id for disk in disks}
         is_stuck = _has_stranded_position(layout, usable) or _has_impossible_move(layout, usable)
         inputs = _PlanInputs(
-            disks, layout.code_change, layout.has_moves, stuck_epoch=layout.epoch if is_stuck else 0
+            disks,
+            layout.code_change,
+            partitions=None if layout.has_moves else layout.partitions,
+            stuck_epoch=layout.epoch if is_stuck else 0,
         )
         if inputs == self._planned_for:
             return
@@ -444,7 +449,7 @@ class Rebalancer:
             return
         await self._propose_after(layout, planned)
         # These are the inputs of the layout that was just proposed, which needs no further plan.
-        self._planned_for = inputs._replace(has_moves=True, stuck_epoch=0)
+        self._planned_for = inputs._replace(partitions=None, stuck_epoch=0)
 
     async def _end_handovers(
         self, layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
