@@ -24,10 +24,11 @@ _SKEW_MS = 5000  # between MinIO and this command
 
 
 class ImportedVolume(msgspec.Struct, frozen=True, kw_only=True):
-    """The import that a node has made in place. A caller who is no administrator learns only `deployment_id`.
+    """The import that a node has made in place. A caller who is no administrator learns only the ids.
 
     Attributes:
         deployment_id: That of MinIO, or "" if it is unknown.
+        later_deployment_id: That of a MinIO which has formatted the volumes anew after the move, or "".
         imported_ms: The wall time of the import.
         buckets: The names of the buckets that were imported, also of those that have been deleted since.
         accepted_gaps: How many identities and settings the import has left out.
@@ -35,6 +36,7 @@ class ImportedVolume(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     deployment_id: str
+    later_deployment_id: str = ""
     imported_ms: int = 0
     buckets: frozenset[str] = frozenset()
     accepted_gaps: int = 0

@@ -116,8 +116,9 @@ async def _find_import(
         # An ordinary migration would undo changes, and a catch-up would leave out most objects of another MinIO.
         raise ConfigError(_UNKNOWN_SOURCE)
     # A source without an id is taken for the same MinIO, because a catch-up undoes nothing.
-    known_ids = {imported.deployment_id, source_id} - {""}
-    return imported if len(known_ids) < 2 else None
+    if not (imported.deployment_id and source_id):
+        return imported
+    return imported if source_id in {imported.deployment_id, imported.later_deployment_id} else None
 
 
 def run_catch_up(

@@ -43,7 +43,10 @@ def describing_operation(
         if imported is None:
             raise S3Error("InvalidRequest", "This store has not imported these volumes.")
         if not may_always_administer(request.identity, FILL_GAP):
-            imported = ImportedVolume(deployment_id=imported.deployment_id)
+            imported = ImportedVolume(
+                deployment_id=imported.deployment_id,
+                later_deployment_id=imported.later_deployment_id,
+            )
         headers = [(b"Content-Type", b"application/json")]
         return Response(status=200, headers=headers, body=msgspec.json.encode(imported))
 
@@ -103,7 +106,7 @@ async def describe_import(
     The result is None if the store has not imported the volumes. Raises ClusterError.
     """
     if stored := await trio.to_thread.run_sync(_read_description, originals.paths):
-        return stored
+        return await _with_later_deployment(stored, originals)
     state = await import_document(core.store.context.registers).read()
     try:
         volume = await originals.run(lambda: originals.volume)
@@ -137,3 +140,14 @@ async def describe_import(
         accepted_gaps=accepted_gaps,
         home=str(originals.paths[0] / HIDDEN_HOME),
     )
+
+
+async def _with_later_deployment(stored: ImportedVolume, originals: Originals) -> ImportedVolume:
+    """Adds the id of the MinIO whose files the volumes have now. One that starts after the move chooses a new id."""
+    try:
+        present_id = await originals.run(lambda: originals.volume.deployment_id)
+    except UnavailableError:
+        return stored
+    if present_id in {"", stored.deployment_id}:
+        return stored
+    return replace(stored, later_deployment_id=present_id)

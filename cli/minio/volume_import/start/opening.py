@@ -96,7 +96,12 @@ def _describe_changes(run: ImportRun, consent: str) -> str:
     loss = ""
     if not state.is_copied:
         loss = " Versions that MinIO has deleted or replaced cannot be read then."
-    addition = "the objects that MinIO has stored since" if state.fingerprint else "what it lacks"
+    addition = "the objects that MinIO has stored since"
+    if not state.fingerprint:
+        addition += (
+            " the import. If this store has never imported these volumes, it copies everything instead, and MinIO's "
+            "users, policies, settings and newer objects replace those here"
+        )
     source = shlex.quote(",".join(map(str, paths)))
     homes = shlex.join(str(path / HIDDEN_HOME) for path in paths)
     return (
