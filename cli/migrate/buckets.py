@@ -68,8 +68,13 @@ async def _catch_up(
         if not catch_up.may_add:
             bucket.report(ONLY_ON_NODE, "")
             return
+        if doubt := catch_up.explain_doubt(name):
+            bucket.report(doubt, "")
+            return
         # The settings come first, because a later run cannot tell whether they were changed in the target.
-        await prepare_bucket(bucket)
+        with catch_up.adding(name) as note_begun:
+            await note_begun()
+            await prepare_bucket(bucket)
         await copy_settings(run, name)
     if not is_imported:
         catch_up.note_added(name)

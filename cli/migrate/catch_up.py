@@ -2,25 +2,33 @@
 
 Both stores then have a history of their own, and whatever the target lacks may have been deleted there. Such a
 migration, a *catch-up*, therefore only fills gaps, and adds each version that MinIO has stored since the import once.
+
+The end of the command may hide the outcome of a write. So each is noted twice: durably before it can take effect, and
+after it has succeeded. If only the first note exists and the target lacks the version, the operator has to decide.
 """
 
 import hashlib
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Literal
 
 import attrs
 import msgspec
+import trio
 
 from cluster.objects.model import NULL
 from ext.remotes.listing import ListedVersion
+from s3.remote import RemoteError
 
 IMPORT_QUERY = "storectl-import"  # the sub-resource of the service that returns an ImportedVolume
 ADDED_FILE = "added-from-minio"
+_BEGUN_FILE = "begun-from-minio"  # a second entry for the same write withdraws the first
 _DIGEST_BYTES = 16
 _SKEW_MS = 5000  # between MinIO and this command
+
+BeforeCommit = Callable[[], Awaitable[None]]  # is awaited just before a write can take effect
 
 
 class ImportedVolume(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,6 +63,12 @@ class CatchUp:
     may_add: bool
     _added: set[bytes] = attrs.field(factory=set)
     _file: BinaryIO | None = None
+    _doubtful: set[bytes] = attrs.field(
+        factory=set
+    )  # the writes of earlier runs with unknown outcomes
+    _begun: set[bytes] = attrs.field(factory=set)  # those of this run
+    _begun_file: BinaryIO | None = None
+    _begun_path: Path | None = None
 
     def period_ms(self, now: float) -> range:
         """Returns the times of the versions that MinIO has stored since the import. `now` is in seconds since 1970.
@@ -69,7 +83,46 @@ class CatchUp:
 
     def note_added(self, bucket: str, key: str = "", version: ListedVersion | None = None) -> None:
         """Records that the target has a version or, if no key is given, the bucket itself. Raises OSError."""
-        self._note(_digest(bucket, key, version))
+        digest = _digest(bucket, key, version)
+        self._note(digest)
+        self._begun.discard(digest)
+
+    def explain_doubt(
+        self, bucket: str, key: str = "", version: ListedVersion | None = None
+    ) -> str:
+        """Returns the finding for an absent version or bucket that an earlier run may have added, or ""."""
+        if _digest(bucket, key, version) not in self._doubtful:
+            return ""
+        return (
+            "An interrupted run may have added this, and a client may have deleted it since, so it is left out. To add "
+            f"all that is listed here, remove {self._begun_path}, and run the command again."
+        )
+
+    @contextmanager
+    def adding(
+        self, bucket: str, key: str = "", version: ListedVersion | None = None
+    ) -> Iterator[BeforeCommit]:
+        """Encloses the write of a version or a bucket, and notes it unless it is known to fail. Raises OSError."""
+        digest = _digest(bucket, key, version)
+
+        async def note_begun() -> None:
+            if self._begun_file is None or digest in self._begun or digest in self._doubtful:
+                return
+            self._toggle_begun(digest)
+            try:
+                await trio.to_thread.run_sync(os.fsync, self._begun_file.fileno())
+                await trio.lowlevel.checkpoint_if_cancelled()
+            except BaseException:
+                self._toggle_begun(digest)
+                raise
+
+        try:
+            yield note_begun
+        except RemoteError as error:
+            if digest in self._begun and not error.is_transient:
+                self._toggle_begun(digest)
+            raise
+        self.note_added(bucket, key, version)
 
     def was_held(self, bucket: str, key: str, version: ListedVersion) -> bool:
         """Returns whether the target had the key after MinIO stored this version, so that only a deletion removes it.
@@ -88,43 +141,60 @@ class CatchUp:
             self._file.write(digest)
             self._added.add(digest)
 
+    def _toggle_begun(self, digest: bytes) -> None:
+        assert self._begun_file is not None
+        self._begun_file.write(digest)
+        self._begun ^= {digest}
+
 
 @contextmanager
 def open_catch_up(
     volume: ImportedVolume, home: Path | None, *, is_dry_run: bool
 ) -> Iterator[CatchUp]:
-    """Reads the list of additions in `home`, and syncs it in the end. It blocks. Raises OSError."""
+    """Reads the lists of additions in `home`, and syncs them in the end. It blocks. Raises OSError."""
     if home is None:
         yield CatchUp(volume, may_add=False)
         return
-    content = b""
-    with suppress(FileNotFoundError):
-        content = (home / ADDED_FILE).read_bytes()
-    length = len(content) - len(content) % _DIGEST_BYTES  # a full disk may have cut the last entry
-    added = {content[offset : offset + _DIGEST_BYTES] for offset in range(0, length, _DIGEST_BYTES)}
+    added = set(_read_list(home / ADDED_FILE))
+    begun_path = home / _BEGUN_FILE
+    doubtful: set[bytes] = set()
+    for digest in _read_list(begun_path):
+        if digest not in added:
+            doubtful ^= {digest}
+    catch_up = CatchUp(volume, may_add=True, added=added, doubtful=doubtful, begun_path=begun_path)
     if is_dry_run:
-        yield CatchUp(volume, may_add=True, added=added)
+        yield catch_up
         return
-    with _open_list(home) as file:
-        yield CatchUp(volume, may_add=True, added=added, file=file)
+    with _open_list(home / ADDED_FILE) as file, _open_list(begun_path) as begun_file:
+        yield attrs.evolve(catch_up, file=file, begun_file=begun_file)
 
 
 def note_held(home: Path, versions: Sequence[tuple[str, str, ListedVersion]]) -> None:
     """Records for `CatchUp.was_held` that the target has these buckets and keys. It blocks. Raises OSError."""
-    with _open_list(home) as file:
+    with _open_list(home / ADDED_FILE) as file:
         for bucket, key, version in versions:
             file.write(_digest_event("held", bucket, key, version))
 
 
+def _read_list(path: Path) -> Iterator[bytes]:
+    """Yields the entries of a list, which need not exist."""
+    content = b""
+    with suppress(FileNotFoundError):
+        content = path.read_bytes()
+    length = len(content) - len(content) % _DIGEST_BYTES  # a full disk may have cut the last entry
+    for offset in range(0, length, _DIGEST_BYTES):
+        yield content[offset : offset + _DIGEST_BYTES]
+
+
 @contextmanager
-def _open_list(home: Path) -> Iterator[BinaryIO]:
-    """Opens the list for appending behind its last whole entry, and syncs it in the end."""
+def _open_list(path: Path) -> Iterator[BinaryIO]:
+    """Opens a list for appending behind its last whole entry, and syncs it in the end."""
     flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW
-    with os.fdopen(os.open(home / ADDED_FILE, flags, 0o644), "ab", buffering=0) as file:
+    with os.fdopen(os.open(path, flags, 0o644), "ab", buffering=0) as file:
         size = os.fstat(file.fileno()).st_size
         file.truncate(size - size % _DIGEST_BYTES)
         if not size:
-            owner = home.stat()
+            owner = path.parent.stat()
             with suppress(PermissionError):  # the node must be able to append to a list of root
                 os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
         try:

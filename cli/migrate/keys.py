@@ -3,9 +3,10 @@
 from collections.abc import Sequence
 from functools import partial
 
+import trio
 from msgspec.structs import replace
 
-from cli.migrate.catch_up import CatchUp
+from cli.migrate.catch_up import BeforeCommit, CatchUp
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
 from cli.migrate.plan import UNREADABLE_ETAG, may_keep_order, plan_catch_up, plan_key, portable_id
@@ -179,6 +180,11 @@ async def _add_new(
     if current is None and catch_up.was_held(bucket.name, key, original):
         bucket.report(_LEFT_OUT, key, original, is_loss=False)
         return
+    # Without versioning, an object in the target shows that no deletion has followed an earlier write.
+    may_be_deleted = current is None or bucket.is_versioned
+    if may_be_deleted and (doubt := catch_up.explain_doubt(bucket.name, key, original)):
+        bucket.report(doubt, key, original)
+        return
     is_from_client = current is not None and _is_from_client(bucket, catch_up, key, current)
     replaces_null = (
         bucket.is_suspended
@@ -188,15 +194,16 @@ async def _add_new(
         and not original.is_marker
     )
     if bucket.is_versioned and (is_from_client or not replaces_null):
-        await _copy(bucket, key, original, current, _ordered_id(bucket, original, position))
+        kept_id = _ordered_id(bucket, original, position)
+        with catch_up.adding(bucket.name, key, original) as note_begun:
+            await _copy(bucket, key, original, current, kept_id, before_commit=note_begun)
     elif current is not None and is_from_client:
         bucket.report(_CHANGED_IN_BOTH, key, original, is_loss=current.second <= original.second)
         catch_up.note_offered(bucket.name, key, original)
-        return
     else:
-        await _copy(bucket, key, original, current)
+        with catch_up.adding(bucket.name, key, original) as note_begun:
+            await _copy(bucket, key, original, current, before_commit=note_begun)
         catch_up.note_added(bucket.name, key, replace(original, version_id=NULL))
-    catch_up.note_added(bucket.name, key, original)
 
 
 def _is_from_client(
@@ -287,6 +294,8 @@ async def _copy(
     original: ListedVersion,
     current: ListedVersion | None,
     kept_id: str = "",
+    *,
+    before_commit: BeforeCommit = trio.lowlevel.checkpoint,
 ) -> None:
     """Adds a version or a delete marker to the target, whose newest version is believed to be `current`."""
     run = bucket.run
@@ -296,6 +305,7 @@ async def _copy(
         counts.copied_bytes += original.size
     elif original.is_marker:
         headers = {IMPORTED_TIME: date_text(original.mtime_ms), **identity}
+        await before_commit()
         stored, _ = await run.target.call(RemoteRequest("DELETE", bucket.name, key, {}, headers))
         await _record(bucket, key, original, stored.get("x-amz-version-id", ""))
     else:
@@ -307,7 +317,7 @@ async def _copy(
             else:
                 conditions["if-match"] = f'"{current.etag}"'
         content = run.source.original(bucket.name, key, original)
-        transfer = VersionCopy(bucket, key, original, content, conditions, identity)
+        transfer = VersionCopy(bucket, key, original, content, conditions, identity, before_commit)
         new_id = await transfer.run() or (NULL if bucket.is_suspended else "")
         await _record(bucket, key, original, new_id)
     if original.is_marker:
