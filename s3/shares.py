@@ -35,7 +35,7 @@ MAX_DELETIONS = 384  # far below the 4,096 reads that a drive lets wait
 MAX_COMPLETIONS = 64
 MAX_DOCUMENT_MEMORY = 32 << 20
 _LEAST_DOCUMENT_MEMORY = 6 << 20  # so that the share of one key holds the largest document
-_FULL_BATCH_BYTES = 2 << 30  # holds the largest batch of encryption for every connection
+_FULL_BATCH_BYTES = 2 << 30  # the least memory with which encryption uses its larger batch
 LARGE_COPIES = 4
 SMALL_COPIES = 16
 _LEAST_SMALL_COPIES = 4
@@ -64,8 +64,7 @@ class Shares:
         self.long_parses = fixed_budget(1)
         self.large_copies = fixed_budget(max(1, int(LARGE_COPIES * share)))
         self.small_copies = fixed_budget(max(_LEAST_SMALL_COPIES, int(SMALL_COPIES * share)))
-        # How many segments an upload collects before a thread encrypts them
-        self.batch_segments = 4 if memory_bytes >= _FULL_BATCH_BYTES else 2
+        self.batch_segments = fit_batch_segments(memory_bytes)
         self.tier_copies = defaultdict[str, FairBudget](lambda: fixed_budget(COPIES_PER_TIER))
 
 
@@ -96,6 +95,11 @@ class DocumentMemory:
         if self._requester is not None and self._size:
             self._budget.release(self._requester, self._size)
             self._size = 0
+
+
+def fit_batch_segments(memory_bytes: int) -> int:
+    """Returns how many segments an upload collects before a thread encrypts them, in a process with so much memory."""
+    return 4 if memory_bytes >= _FULL_BATCH_BYTES else 2
 
 
 @asynccontextmanager

@@ -5,16 +5,27 @@ import mmap
 import attrs
 
 from cli.serve.runtime import boot_time_ns
-from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores, working_memory_bytes
+from cluster.base.capacity import (
+    fitting_workers,
+    memory_bytes,
+    memory_share,
+    usable_cores,
+    working_memory_bytes,
+)
 from cluster.base.errors import ConfigError
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.objects.write_counts import COUNTER_BYTES
 from cluster.state.config import BUFFERS_MIB, MIN_BUFFERS_MIB, Config
+from s3.encryption.segments import SEGMENT
 from s3.http.connection_counts import ConnectionCounts
 from s3.http.rate_limits import RateTable
+from s3.shares import fit_batch_segments
 
 _WORKER_BYTES = 256 << 20  # memory per worker under load
-_CONNECTION_BYTES = 384 << 10  # what a stalled encrypted upload over TLS holds
+# What a stalled, chunked upload over TLS was measured to hold, apart from its batch of encryption.
+_CONNECTION_BYTES = 384 << 10
+# For caches, buckets, documents, listings, incomplete stripes and the hash of a password. It shrinks with them.
+_BUDGETS_BYTES = 208 << 20
 _LEAST_CONNECTIONS = 64
 _PORT_BYTES = 2
 _BUFFER_SHARE = 1 / 8  # slow uploads can take as much again
@@ -29,8 +40,7 @@ class SharedState:
         self.gateways = workers - 1
         self.worker_bytes = memory_bytes() // workers
         self._default_buffer_mib = fit_buffers(self.worker_bytes)
-        buffer_bytes = workers * (self._default_buffer_mib << 20)
-        self.fitting_connections = fit_connections(working_memory_bytes() - buffer_bytes)
+        self.fitting_connections = workers * fit_connections(self.worker_bytes)
         self.fitting_admin_connections = self.fitting_connections // 4
         # All processes share one steady clock, so that a gateway that starts while the wall clock is wrong does not
         # carry the error into ballots.
@@ -80,6 +90,10 @@ def fit_buffers(worker_bytes: int) -> int:
     return max(MIN_BUFFERS_MIB, min(share_mib, BUFFERS_MIB))
 
 
-def fit_connections(spare_bytes: int) -> int:
-    """Returns the most client connections for the memory that the node itself and its buffers leave."""
-    return max(_LEAST_CONNECTIONS, spare_bytes // _CONNECTION_BYTES)
+def fit_connections(worker_bytes: int) -> int:
+    """Returns how many client connections fit beside the buffers and budgets of a process with so much memory."""
+    buffer_bytes = fit_buffers(worker_bytes) << 20
+    budgets_bytes = int(_BUDGETS_BYTES * memory_share(worker_bytes))
+    spare_bytes = working_memory_bytes(worker_bytes) - buffer_bytes - budgets_bytes
+    connection_bytes = _CONNECTION_BYTES + fit_batch_segments(worker_bytes) * SEGMENT
+    return max(_LEAST_CONNECTIONS, spare_bytes // connection_bytes)

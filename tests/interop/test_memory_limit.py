@@ -1,12 +1,15 @@
-"""A node with one drive works within the minimum of docs/reference/requirements.md, which the kernel enforces."""
+"""A node with one drive works within the sizes of docs/reference/requirements.md, which the kernel enforces."""
 
 import base64
 import contextlib
 import hashlib
 import os
+import re
+import socket
 import subprocess
 import tempfile
 import time
+import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -15,7 +18,7 @@ import pytest
 
 from storectl.__main__ import STORECTL_COMMAND
 from tests.interop.installed import PROGRAMS
-from tests.support.e2e.client import ask, client_of
+from tests.support.e2e.client import ask, client_of, trusting_context
 from tests.support.e2e.node import running_node
 from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT
 from tests.support.load.clients import KIB, MIB, OK, Clients, Request, create_bucket
@@ -28,15 +31,16 @@ HOSTILE_SECONDS = 6
 
 
 @contextlib.contextmanager
-def limited_memory(name):
+def limited_memory(limit_bytes):
     """Yields a command that runs the rest of its line in a new cgroup, without swap."""
+    name = f"storectl-test-{os.getpid()}"
     is_unified = (CGROUPS / "cgroup.controllers").exists()
     if is_unified:
         cgroup = CGROUPS / name
-        limits = {"memory.max": LIMIT_BYTES, "memory.swap.max": 0}
+        limits = {"memory.max": limit_bytes, "memory.swap.max": 0}
     else:
         cgroup = CGROUPS / "memory" / name
-        limits = {"memory.limit_in_bytes": LIMIT_BYTES, "memory.swappiness": 0}
+        limits = {"memory.limit_in_bytes": limit_bytes, "memory.swappiness": 0}
     cgroup.mkdir()
     try:
         for file, value in limits.items():
@@ -48,20 +52,20 @@ def limited_memory(name):
 
 @pytest.fixture
 def wrapper():
-    with limited_memory(f"storectl-test-{os.getpid()}") as command:
+    with limited_memory(LIMIT_BYTES) as command:
         yield command
 
 
-@pytest.fixture
-def node(wrapper):
-    """A node with the console and the extension of the container image. Files in memory would count as its own."""
+@contextlib.contextmanager
+def limited_node(wrapper, **settings):
+    """Yields a node with the console and the extension of the image. Files in memory would count as its own."""
     with (
         tempfile.TemporaryDirectory(dir="/var/tmp") as directory,
         running_node(
             Path(directory),
             drives=1,
             arguments=("--admin-listen=127.0.0.1:0",),
-            settings={"STORECTL_NODE_WORKERS": "0"},  # the default
+            settings={"STORECTL_NODE_WORKERS": "0", **settings},  # 0 is the default
             wrapper=wrapper,
             extensions="minio",
         ) as started,
@@ -69,8 +73,54 @@ def node(wrapper):
         yield started
 
 
+@pytest.fixture
+def node(wrapper):
+    with limited_node(wrapper) as started:
+        yield started
+
+
 def with_digest(document):
     return {"content-md5": base64.b64encode(hashlib.md5(document).digest()).decode()}
+
+
+def encrypt_by_default(node, bucket):
+    algorithm = "<SSEAlgorithm>AES256</SSEAlgorithm>"
+    rule = f"<ApplyServerSideEncryptionByDefault>{algorithm}</ApplyServerSideEncryptionByDefault>"
+    document = f"<ServerSideEncryptionConfiguration><Rule>{rule}</Rule></ServerSideEncryptionConfiguration>".encode()
+    with client_of(node) as client:
+        assert client.ask("PUT", bucket)[0] == 200
+        assert client.ask("PUT", bucket, document, "encryption=", with_digest(document))[0] == 200
+
+
+def fill_settings(node):
+    """Gives new buckets large lifecycle rules until the node refuses that. Returns the answers."""
+    rules = "".join(
+        f"<Rule><ID>{number}{'i' * 200}</ID><Status>Enabled</Status><Filter><Prefix>{number}{'p' * 600}</Prefix>"
+        "</Filter><Expiration><Days>9</Days></Expiration></Rule>"
+        for number in range(1000)
+    )
+    document = f"<LifecycleConfiguration>{rules}</LifecycleConfiguration>".encode()
+    answers = []
+    with client_of(node) as client:
+        for number in range(100):
+            bucket = f"/bucket-{number}"
+            assert client.ask("PUT", bucket)[0] == 200
+            answers.append(client.ask("PUT", bucket, document, "lifecycle=", with_digest(document)))
+            if answers[-1][0] != 200:
+                break
+    return answers
+
+
+def sign_in(node):
+    form = {"user": "ann", "password": "a-long-password"}
+    return httpx2.post(
+        f"{node.admin_url}/api/v1/session",
+        json=form,
+        headers={"x-storectl-console": "1"},
+        trust_env=False,
+        verify=trusting_context(),
+        timeout=60,
+    )
 
 
 def test_many_clients_upload_and_download(node):
@@ -113,14 +163,7 @@ def test_the_node_outlives_large_listings_and_documents(node):
 
 
 def test_the_node_outlives_stalled_encrypted_uploads(node):
-    algorithm = "<SSEAlgorithm>AES256</SSEAlgorithm>"
-    rule = f"<ApplyServerSideEncryptionByDefault>{algorithm}</ApplyServerSideEncryptionByDefault>"
-    document = f"<ServerSideEncryptionConfiguration><Rule>{rule}</Rule></ServerSideEncryptionConfiguration>".encode()
-    with client_of(node) as client:
-        assert client.ask("PUT", "/secret")[0] == 200
-        assert (
-            client.ask("PUT", "/secret", document, "encryption=", with_digest(document))[0] == 200
-        )
+    encrypt_by_default(node, "/secret")
     target = Target(node.endpoint, node.access_key, node.secret_key)
     for _ in range(3):
         with contextlib.ExitStack() as held:
@@ -132,21 +175,64 @@ def test_the_node_outlives_stalled_encrypted_uploads(node):
         assert node.process.poll() is None
 
 
+def stall(node, number, first_bytes):
+    """Returns a TLS connection from one of eight addresses that has sent these bytes, or as many as the node took."""
+    url = urllib.parse.urlsplit(node.endpoint)
+    source = f"127.0.1.{1 + number % 8}", 0
+    plain = socket.create_connection((url.hostname, url.port), 60, source)
+    plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    connection = trusting_context().wrap_socket(plain)
+    connection.settimeout(5)
+    with contextlib.suppress(TimeoutError):
+        connection.sendall(first_bytes)
+    return connection
+
+
+@pytest.mark.parametrize("limit_mib", [256, 512])
+def test_untrusted_clients_fill_all_connections_and_budgets_at_once(limit_mib, certificates):
+    tls = {
+        "STORECTL_S3_TLS_CERTIFICATE": str(certificates / "cert.pem"),
+        "STORECTL_S3_TLS_KEY": str(certificates / "key.pem"),
+    }
+    with (
+        limited_memory(limit_mib * MIB) as wrapper,
+        limited_node(wrapper, **tls) as node,
+        contextlib.ExitStack() as held,
+        ThreadPoolExecutor(16) as pool,
+    ):
+        node.wait_logged("few_connections")
+        most = int(re.search(r"few_connections most=(\d+)", node.log.read_text())[1])
+        target = Target(node.endpoint, node.access_key, node.secret_key)
+
+        def store(number):
+            with client_of(node) as client:
+                for offset in range(125):
+                    path = f"/secret/{number}-{offset}{'&' * 1000}"
+                    headers = {"x-amz-meta-a": "&" * 1900}
+                    assert client.ask("PUT", path, headers=headers)[0] == 200
+
+        def hold(number):
+            if number % 12 == 0:
+                return stall(node, number, target.presigned_head("GET", "/secret", versions=""))
+            head = target.presigned_head("PUT", f"/secret/{number}", 9 * MIB)
+            return stall(node, number, head + bytes(500 * KIB))
+
+        encrypt_by_default(node, "/secret")
+        list(pool.map(store, range(8)))
+        assert fill_settings(node)[-1][0] == 400
+        for connection in pool.map(hold, range(most - 8)):
+            held.enter_context(connection)
+
+        for _ in range(3):
+            listings = [pool.submit(ask, node, "GET", "/secret") for _ in range(4)]
+            assert sign_in(node).status_code == 401
+            assert {listing.result()[0] for listing in listings} <= {200, 503}
+        assert ask(node, "GET", "/")[0] == 200
+
+
 def test_settings_of_buckets_that_would_not_fit_are_refused(node):
-    rules = "".join(
-        f"<Rule><ID>{number}{'i' * 200}</ID><Status>Enabled</Status><Filter><Prefix>{number}{'p' * 600}</Prefix>"
-        "</Filter><Expiration><Days>9</Days></Expiration></Rule>"
-        for number in range(1000)
-    )
-    document = f"<LifecycleConfiguration>{rules}</LifecycleConfiguration>".encode()
-    buckets = [f"/bucket-{number}" for number in range(50)]
-    with client_of(node) as client:
-        assert {client.ask("PUT", bucket)[0] for bucket in buckets} == {200}
-        answers = [
-            client.ask("PUT", bucket, document, "lifecycle=", with_digest(document))
-            for bucket in buckets
-        ]
-        assert client.ask("GET", "/")[0] == 200
+    answers = fill_settings(node)
+    assert ask(node, "GET", "/")[0] == 200
     assert answers[0][0] == 200
     assert answers[-1][0] == 400
     assert b"give the node more memory" in answers[-1][2]
@@ -170,10 +256,6 @@ def test_what_needs_argon2_is_refused_with_the_way_out(node, tmp_path):
             command, env=environment, capture_output=True, text=True, timeout=60, check=False
         )
         assert "at least 192 MiB" in done.stderr
-    form = {"user": "ann", "password": "a-long-password"}
-    headers = {"x-storectl-console": "1"}
-    answer = httpx2.post(
-        f"{node.admin_url}/api/v1/session", json=form, headers=headers, trust_env=False
-    )
+    answer = sign_in(node)
     assert (answer.status_code, "use an access key" in answer.text) == (400, True)
     assert node.process.poll() is None
