@@ -142,8 +142,9 @@ class BackgroundImport:
             warnings.append(f"the import from MinIO has stalled, and keeps trying: {run.problem}")
         if state.gaps:
             warnings.append(
-                f"{plural(state.gaps, 'version')} of MinIO's could not be imported, and a GET of one fails until it "
-                f"is migrated or replaced: see {run.originals.paths[0] / events.REPORT_FILE}"
+                f"{plural(state.gaps, 'version')} of MinIO's could not be imported, and a GET of one fails unless it "
+                f"has been migrated or replaced since: see {run.originals.paths[0] / events.REPORT_FILE}. "
+                f"With --dry-run, {_REMOVAL} lists those that are left"
             )
         if state.is_copied:
             return warnings
@@ -153,9 +154,14 @@ class BackgroundImport:
                 f"{_REMOVAL}"
             )
         elif not self._activity <= state.activity:
+            # Once the move has begun, a start no longer checks the volumes.
+            is_moving = state.phase >= ImportPhase.MOVING
+            remedy = (
+                "run `storectl migrate` from these volumes" if is_moving else "restart this node"
+            )
             warnings.append(
                 "MinIO seems to have been started on these volumes. What it deletes or replaces is lost here, too, and "
-                "what it stores may not be served: stop it, and restart this node"
+                f"what it stores may not be served: stop it, and {remedy}"
             )
         return warnings
 

@@ -19,7 +19,10 @@ from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.supervision import run_for_each
 
 _KEYS_AT_ONCE = 16
-_GONE = "The store does not have this version. It has been deleted, replaced or expired since the import."
+_GONE = (
+    "The store does not have this version. It has been deleted, replaced or expired since the import, or its files "
+    "were absent then."
+)
 _UNVERIFIED = (
     "MinIO's file cannot be read here, and the data in the store does not yield the size and the ETag that MinIO has "
     "recorded. That is normal for an encrypted version. To compare them, start MinIO on a copy of the volume, and run "

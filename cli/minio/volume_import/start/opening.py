@@ -107,6 +107,6 @@ def _describe_changes(run: ImportRun, consent: str) -> str:
     return (
         f"MinIO's data in {paths[0]} {what}. To serve this store as it is, set "
         f"STORECTL_IMPORT_IGNORED_CHANGES={consent}; `storectl migrate {source} URL`, with the URL of this node, then "
-        f"adds {addition}.{loss} To import MinIO's data anew, without anything that clients have written to storectl, "
-        f"rename {homes} (and the state directory, if you have put it elsewhere) to {HIDDEN_HOME}.old"
+        f"adds {addition}.{loss} To import MinIO's data anew, without what clients have written to storectl and what "
+        f"it has moved, rename {homes} (and the state directory, if you have put it elsewhere) to {HIDDEN_HOME}.old"
     )
