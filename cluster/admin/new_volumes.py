@@ -39,6 +39,8 @@ class NewVolumes:
         self._node = node
         self._setting = "never" if node.member is None else node.member.replace_volumes
         self._missing = {} if self._setting == "never" else _find_missing(node)
+        # Whether no object needs the missing drives. That stays true, because they receive no shards.
+        self._can_lose_missing = False
 
     async def step(self) -> None:
         """Replaces each missing drive whose directory is a new volume, or shows in the status why it does not."""
@@ -50,10 +52,33 @@ class NewVolumes:
                 del self._missing[old]
             elif not node.describe_absence():
                 try:
-                    await _replace(node, old, path, checks_mount=self._setting == "mounted")
+                    await self._replace(old, path)
                 except ClusterError as error:
                     problem = f"{path} is not filled yet: {error}"
             node.core.local_warnings[str(path)] = problem
+
+    async def _replace(self, old: DriveId, path: Path) -> None:
+        """Replaces a drive if its directory is a new volume. Raises ClusterError."""
+        node = self._node
+        if _was_interrupted(node, old, path):
+            await _retire(node, old)
+        elif not await node.core.runtime.offload(partial(_is_empty, path)):
+            return
+        else:
+            await _check_volume(node, old, path, checks_mount=self._setting == "mounted")
+            await self._require_unneeded(old)
+            await _fill(node, old, path)
+        node.core.runtime.emit(VolumeReplaced(str(path), old))
+
+    async def _require_unneeded(self, old: DriveId) -> None:
+        """Raises ConfigError if an object may need a missing drive, for which a rebuild would not wait (I35)."""
+        if not self._can_lose_missing:
+            self._can_lose_missing = await self._node.core.stop_gate.can_lose(list(self._missing))
+        if not self._can_lose_missing:
+            raise ConfigError(
+                "some objects may need the disk that was there. Put it back, or if it is permanently lost, run "
+                f"`storectl drive replace {old.hex()[:8]}`"
+            )
 
 
 def _find_missing(node: Node) -> dict[DriveId, Path]:
@@ -65,18 +90,6 @@ def _find_missing(node: Node) -> dict[DriveId, Path]:
         and isinstance(slot.path, Path)
         and slot.path in node.plan.directories
     }
-
-
-async def _replace(node: Node, old: DriveId, path: Path, *, checks_mount: bool) -> None:
-    """Replaces a drive if its directory is a new volume. Raises ClusterError."""
-    if _was_interrupted(node, old, path):
-        await _retire(node, old)
-    elif not await node.core.runtime.offload(partial(_is_empty, path)):
-        return
-    else:
-        await _check_volume(node, old, path, checks_mount=checks_mount)
-        await _fill(node, old, path)
-    node.core.runtime.emit(VolumeReplaced(str(path), old))
 
 
 def _is_empty(path: Path) -> bool:

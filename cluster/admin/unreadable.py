@@ -16,13 +16,17 @@ from cluster.healing.repair.lost_data import LostData, find_lost_data, find_lost
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
+from cluster.layout.names import name_of
 from cluster.layout.partitions import KeySpace
 from cluster.node.core import Core
 from cluster.register.keys import BUCKET_ID_BYTES, bucket_of, is_part, number_of_part, part_upload
 from cluster.register.version_ids import version_text
+from cluster.topology.changes.positions import placed_drives
+from cluster.topology.stopping import drives_on
 
 _MAX_UNREADABLE = 100
 _MAX_WARNINGS = 3
+_MAX_NAMED_DRIVES = 4
 _WORK = {"move": "the move of data", "code change": "the change of the code"}
 
 
@@ -91,8 +95,26 @@ def _find_held_up(layout: Layout, lost: LostData) -> list[HeldUpWork]:
     return work
 
 
-def with_unreadable(status: ClusterStatus, objects: Sequence[UnreadableObject]) -> ClusterStatus:
-    """Returns a status that names these objects, and predicts no end for the work that they hold up. Pure."""
+def name_absent_drives(core: Core) -> list[str]:
+    """Returns the names of the drives that hold data and do not answer, but would be used again if they returned."""
+    layout = core.layout
+    drives = core.layout_drives
+    gone = {*drives.find_dropped(), *layout.given_up, *drives_on(layout, layout.revoked)}
+    absent = (drives.find_down() & placed_drives(layout)) - gone
+    return [
+        f"drive {ref.drive.hex()[:8]} of node {name_of(layout, ref.node)}"
+        for ref in layout.all_drives()
+        if ref.drive in absent
+    ]
+
+
+def with_unreadable(
+    status: ClusterStatus, objects: Sequence[UnreadableObject], absent_drives: Sequence[str]
+) -> ClusterStatus:
+    """Returns a status that names these objects, and predicts no end for the work that they hold up. Pure.
+
+    It advises giving an object up only if there are no `absent_drives` to bring back.
+    """
 
     def hold(progress: MoveInfo, work: HeldUpWork) -> MoveInfo:
         """Returns the progress without an expected end, and with the reason, if an object holds up this work."""
@@ -108,9 +130,10 @@ def with_unreadable(status: ClusterStatus, objects: Sequence[UnreadableObject]) 
         )
 
     change = status.code_change
+    warnings = [_warn(unreadable, absent_drives) for unreadable in objects[:_MAX_WARNINGS]]
     return replace(
         status,
-        warnings=[*status.warnings, *map(_warn, objects[:_MAX_WARNINGS])],
+        warnings=[*status.warnings, *warnings],
         moves=status.moves and hold(status.moves, "move"),
         code_change=change and replace(change, progress=hold(change.progress, "code change")),
     )
@@ -121,11 +144,18 @@ def _name(unreadable: UnreadableObject) -> str:
     return repr(f"{unreadable.bucket}/{unreadable.key}")
 
 
-def _warn(unreadable: UnreadableObject) -> str:
+def _warn(unreadable: UnreadableObject, absent_drives: Sequence[str]) -> str:
     work = " and ".join(_WORK[kind] for kind in unreadable.holds_up)
+    effect = f", so {work} cannot end" if work else ""
+    if absent_drives:
+        named = ", ".join(absent_drives[:_MAX_NAMED_DRIVES])
+        others = ", and others" if len(absent_drives) > _MAX_NAMED_DRIVES else ""
+        return (
+            f"{_name(unreadable)} is unreadable{effect}. Bring back the drives that may have it: {named}{others}. "
+            "Only if they are permanently lost, see `storectl heal status`"
+        )
     is_safe_in_command = unreadable.key.isprintable() and not unreadable.key.startswith("-")
     key = shlex.quote(unreadable.key) if is_safe_in_command else "KEY"
-    effect = f", so {work} cannot end" if work else ""
     return (
         f"{_name(unreadable)} is unreadable{effect}. If no drive that has it can return, run "
         f"`storectl heal give-up {unreadable.bucket} {key} {unreadable.options}`"

@@ -28,6 +28,7 @@ from cluster.rpc.node import RemoteNode
 from cluster.rpc.peers import Peers
 from cluster.topology.layout_drives import LayoutDrives
 from cluster.topology.stopping import describe_shortfall, drives_on, partitions_with
+from cluster.topology.tolerance import tolerates
 
 _REPLY_SECONDS = 3.0  # a peer that takes longer counts as down
 _CATCH_UP_SECONDS = 4.0  # how long one check waits for imminent repairs
@@ -79,6 +80,17 @@ class StopGate:
         outlooks = await self.survey()
         obstacle = self.find_shortfall((), outlooks, {drive})
         return obstacle or await self.find_exposure((), outlooks, {drive})
+
+    async def can_lose(self, drives: Collection[DriveId]) -> bool:
+        """Returns whether the drives in service are shown to have every object, so that these need never return.
+
+        A stop makes nothing worse for an object that is unreadable already, but the loss of an absent drive does.
+        """
+        outlooks = await self.survey()
+        gone = {*drives, *self._list_absences((), outlooks)}
+        if tolerates(self._context.layout(), gone).read_drives < 0:
+            return False
+        return await self.find_exposure((), outlooks, gone, counts_absent=True) is None
 
     async def survey(self) -> Outlooks:
         """Returns the current outlooks, for a decision about any nodes or drives. See `announce`."""
@@ -179,11 +191,13 @@ class StopGate:
         drives: Collection[DriveId] = (),
         *,
         spared_ms: int = 0,
+        counts_absent: bool = False,
     ) -> Obstacle | None:
         """Returns an obstacle if an object would be unreadable without `nodes` and the further `drives`.
 
         It considers the writes before the `outlooks`, except those of the last `spared_ms` milliseconds. It waits a few
-        seconds for repairs that are about to end.
+        seconds for repairs that are about to end. With `counts_absent`, those of these drives that are absent already
+        are treated as if they were in service, and had all their shards.
         """
         # The replies have advanced the hybrid clock past all these writes.
         now_ms = self._context.clock.tick().hlc
@@ -197,7 +211,9 @@ class StopGate:
         with trio.move_on_after(_SEARCH_SECONDS):
             while True:
                 try:
-                    reason = await self._describe_exposure(nodes, outlooks, drives, ignored)
+                    reason = await self._describe_exposure(
+                        nodes, outlooks, drives, ignored, counts_absent=counts_absent
+                    )
                 except UnavailableError as error:
                     reason = str(error)
                 if not reason:
@@ -213,6 +229,8 @@ class StopGate:
         outlooks: Outlooks,
         drives: Collection[DriveId],
         ignored: range,
+        *,
+        counts_absent: bool,
     ) -> str:
         """Returns why an object may be unreadable after the stop, or "". Writes at `ignored` times do not count.
 
@@ -222,7 +240,9 @@ class StopGate:
         context = self._context
         layout = context.layout()
         absent = self._list_absences(nodes, outlooks).keys()
-        stopping = drives_on(layout, nodes).union(drives) - absent
+        stopping = drives_on(layout, nodes).union(drives)
+        if not counts_absent:
+            stopping -= absent
         gone = stopping | absent
         key_spaces = dict.fromkeys(map(KeySpace.of, partitions_with(layout, stopping)))
         copiers = [Copier(context.registers, key_space, self._settings) for key_space in key_spaces]

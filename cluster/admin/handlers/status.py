@@ -19,7 +19,7 @@ from cluster.admin.moves import describe_moves, read_move_progress
 from cluster.admin.redundancy import has_parity
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.tier_reports import describe_tier_scrubs, find_copy_state
-from cluster.admin.unreadable import find_unreadable, with_unreadable
+from cluster.admin.unreadable import find_unreadable, name_absent_drives, with_unreadable
 from cluster.base.errors import NotFoundError, StorageFullError, UnavailableError
 from cluster.base.ids import DriveId, RowKey
 from cluster.base.supervision import run_together
@@ -93,7 +93,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         code_advice=await find_code_advice(node.core, statuses),
         has_parity=has_parity(layout),
     )
-    return with_unreadable(status, lost)
+    return with_unreadable(status, lost, name_absent_drives(node.core))
 
 
 def _sum_missing_shards(layout: Layout, statuses: Sequence[DriveStatus]) -> int | None:

@@ -1,8 +1,6 @@
 """Keeps a node's entry in the layout equal to the version and the settings that the node was started with."""
 
 from collections.abc import Callable
-from contextlib import suppress
-from functools import partial
 from operator import attrgetter
 
 import trio
@@ -15,7 +13,7 @@ from cluster.drive_lifecycle.mount_depths import MountDepths
 from cluster.layout.document import Layout
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.node.core import Core
-from cluster.topology.changes.members import change_node, reverse_succession
+from cluster.topology.changes.members import change_node
 
 _FIRST_RETRY_SECONDS = 0.2
 _POLL_SECONDS = 5.0
@@ -44,7 +42,6 @@ async def keep_own_entry(
     pause = _FIRST_RETRY_SECONDS
     watch = ActivityWatch(core.activity)
     while True:
-        await _reverse_succession(core)
         if await _update(core, fields | _changing_fields(core, mounts), list_revoked):
             recorded.set()
             await watch.rest()
@@ -71,16 +68,6 @@ def _changing_fields(core: Core, mounts: MountDepths) -> dict[str, object]:
     if successor is not None and core.addresses.address_of(successor) != core.addresses.own:
         fields["successor"] = None
     return fields
-
-
-async def _reverse_succession(core: Core) -> None:
-    """Takes back this node's place if it runs at the address of its successor, where only one of them can stay."""
-    successor = core.layout.successors.get(core.me)
-    if successor is None or core.is_up(successor):
-        return
-    if core.addresses.address_of(successor) == core.addresses.own:
-        with suppress(ClusterError):  # without a quorum, the next poll tries again
-            await core.agreement.propose(core.registers, partial(reverse_succession, node=core.me))
 
 
 async def _update(core: Core, fields: dict[str, object], list_revoked: _ListRevoked) -> bool:

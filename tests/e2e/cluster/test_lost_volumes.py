@@ -309,6 +309,87 @@ def test_a_member_that_returns_before_its_successor_is_filled_is_taken_back(node
     assert {entry["node"] for entry in first.status()["nodes"]} == members
 
 
+def wait_for_new_voters(node, count):
+    """Waits until this many new drives vote, and still lack shards."""
+
+    def have_votes():
+        drives = send_request(node.state, ListDrives())
+        return sum(drive.votes and not drive.is_complete for drive in drives) == count
+
+    block_until(have_votes, describe=lambda: node.storectl("drive", "list").stdout)
+
+
+def replace_drives(first, node):
+    """Replaces one drive at a time, because a node that starts without any is succeeded."""
+    first.storectl("heal", "pause")
+    use_default(node)
+    for count, name in enumerate(DRIVES, 1):
+        node.kill()
+        swap(node, name)
+        start(node)
+        send_request(node.state, ReplaceDrive(old=str(node.root / name)))
+        wait_for_new_voters(first, count)
+
+
+def replace_member(first, node):
+    """A successor gets no positions during a pause, so its rebuild is slowed down until it votes."""
+    for number in range(40):
+        assert ask(first, "PUT", f"/bucket/{number}", BODY)[0] == 200
+    first.storectl("heal", "speed", "0.05")
+    node.kill()
+    swap(node, *VOLUMES)
+    start(node)
+    wait_for_new_voters(first, len(DRIVES))
+    first.storectl("heal", "pause")
+    first.storectl("heal", "speed", "max")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("replace", "volumes"),
+    [(replace_drives, DRIVES), (replace_member, VOLUMES)],
+    ids=["drives", "member"],
+)
+def test_old_disks_are_not_taken_back_while_an_object_needs_the_new_ones(nodes, replace, volumes):
+    first, second, node = nodes
+    replace(first, node)
+    second.kill()
+    block_until(lambda: ask(first, "PUT", "/bucket/late", BODY)[0] == 200)
+    start(second)
+    node.kill()
+    swap(node, *volumes)
+    start(node)
+    wait_warned(first, "Do not erase the new disks")
+    first.storectl("heal", "resume")
+    wait_warned(first, "'bucket/late' is unreadable")
+    assert "give-up" not in str(first.status()["warnings"])
+    node.kill()
+    swap(node, *volumes)
+    start(node)
+    wait_whole(first)
+    assert ask(first, "GET", "/bucket/late") == (200, BODY)
+
+
+@pytest.mark.long
+def test_a_volume_is_not_filled_while_an_object_needs_the_disk_that_was_there(nodes):
+    first, second, node = nodes
+    first.storectl("heal", "pause")
+    second.kill()
+    block_until(lambda: ask(first, "PUT", "/bucket/late", BODY)[0] == 200)
+    node.kill()
+    first.kill()
+    for other in first, node:
+        swap(other, "drive2")
+    start(*nodes)
+    first.storectl("heal", "resume")
+    wait_warned(second, "may need the disk that was there")
+    node.kill()
+    swap(node, "drive2")
+    start(node)
+    wait_whole(first)
+    assert ask(first, "GET", "/bucket/late") == (200, BODY)
+
+
 @pytest.mark.long
 def test_a_replacement_continues_after_a_crash(nodes):
     first, _, node = nodes
