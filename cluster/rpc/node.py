@@ -124,7 +124,7 @@ class RemoteNode:
         }
         self._nursery: trio.Nursery | None = None
         self._states: dict[DriveId, DriveState] = {}
-        self.dropped: set[DriveId] = set()  # requested drives that the peer no longer has
+        self._denied: set[DriveId] = set()  # requested drives that the peer did not have
         self.watermarks: rpc.Watermarks = {}  # replaced as a whole by each ping
         self.monitor = PeerMonitor(
             lambda: self.name,
@@ -198,7 +198,11 @@ class RemoteNode:
             self._states[drive] = state
         else:
             self._states.pop(drive, None)
-            self.dropped.add(drive)
+            self._denied.add(drive)
+
+    def has_dropped(self, drive: DriveId) -> bool:
+        """Returns whether the peer is known to have removed a drive. A restored snapshot can bring one back."""
+        return drive in self._denied and drive not in self._states
 
     @property
     def view(self) -> PeerView:

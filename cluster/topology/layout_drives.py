@@ -109,7 +109,7 @@ class LayoutDrives:
         def is_dropped(ref: DriveRef) -> bool:
             if ref.node == self._me:
                 return ref.drive not in own
-            return ref.drive in self._peer(ref.node).dropped
+            return self._peer(ref.node).has_dropped(ref.drive)
 
         return {ref.drive for ref in self._layout().named_drives.values() if is_dropped(ref)}
 

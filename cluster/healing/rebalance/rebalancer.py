@@ -57,6 +57,7 @@ from cluster.topology.changes.positions import (
     PositionStep,
     change_positions,
     list_moving,
+    placed_drives,
 )
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.layout_drives import LayoutDrives
@@ -344,7 +345,13 @@ class Rebalancer:
         return await self._runtime.offload(partial(would_shrink, inventory, new))
 
     def _has_dropped_drives(self, layout: Layout) -> bool:
-        """Returns whether a drive that its node has dropped must yet be marked as retiring, or can leave the list."""
+        """Returns whether a drive that its node has dropped must yet be marked as retiring, or can leave the list.
+
+        A node would remove a drive again that a snapshot brings back while it is still listed as retiring.
+        """
+        departed = self._drives.find_departed() - placed_drives(layout)
+        if any(self._is_routable(layout.entries[drive].node) for drive in departed):
+            return True
         return any(
             layout.entries[drive].state != "retiring" or not layout.positions_of(drive)
             for drive in self._drives.find_dropped() & layout.entries.keys()

@@ -431,6 +431,32 @@ def test_a_restored_copy_is_not_taken_for_a_replacement(nodes, tmp_path):
 
 
 @pytest.mark.long
+def test_a_node_is_rebuilt_each_time_that_the_same_snapshot_is_restored(nodes, tmp_path):
+    first, _, node = nodes
+    node.stop()
+    for volume in VOLUMES:
+        shutil.copytree(node.root / volume, tmp_path / "snapshot" / volume)
+    start(node)
+    for number in range(2):
+        assert ask(first, "PUT", f"/bucket/{number}", BODY)[0] == 200
+        first.wait_for_shards(f"/bucket/{number}")
+        before = {drive.drive for drive in send_request(first.state, ListDrives())}
+        node.stop()
+        for volume in VOLUMES:
+            shutil.rmtree(node.root / volume)
+            shutil.copytree(tmp_path / "snapshot" / volume, node.root / volume)
+        start(node)
+        block_until(
+            lambda before=before: (
+                len(before - {drive.drive for drive in send_request(first.state, ListDrives())})
+                == len(DRIVES)
+            ),
+            describe=node.log.read_text,
+        )
+        wait_whole(first)
+
+
+@pytest.mark.long
 def test_a_changed_root_key_pair_is_adopted_and_an_outdated_one_is_not(nodes):
     first, second, third = nodes
     old, new = (first.access_key, first.secret_key), ("admin", secrets.token_hex(20))
