@@ -1,12 +1,13 @@
 """Accepts the connections of the admin listener, and limits their number."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 
 import hypercorn
 import trio
 from starlette.types import ASGIApp
 
+from cluster.base.listening import address_group
 from cluster.base.supervision import Emit, keep_running, run_isolated
 from ext.admin_api.connection import WebConnection
 from s3.http.certificate import Certificate
@@ -18,7 +19,8 @@ class WebServer:
     """Serves an ASGI application until `stop` is called.
 
     When `settings.max_connections` are open, a new connection displaces one that has no authenticated request in
-    flight. Clients without credentials therefore cannot lock the operator out by holding connections.
+    flight. Clients without credentials therefore cannot lock the operator out by holding connections. The same holds
+    for the connections of one address, unless it is a trusted proxy.
     """
 
     def __init__(
@@ -91,17 +93,28 @@ class WebServer:
         except OSError:  # the client has reset the connection already
             stream.socket.close()
             return
-        if len(self._connections) >= self._settings.max_connections and not self._displace():
+        if not self._make_space_for(remote):
             stream.socket.close()
             return
         connection = WebConnection(stream, remote, lambda: self._settings)
         self._connections.add(connection)
         nursery.start_soon(self._run, connection)
 
-    def _displace(self) -> bool:
+    def _make_space_for(self, remote: str) -> bool:
+        """Returns whether a client may connect, after displacing another connection if a limit is reached."""
+        settings = self._settings
+        group = address_group(remote)
+        own = [connection for connection in self._connections if connection.group == group]
+        if len(own) >= settings.max_connections_per_address and remote not in settings.proxies:
+            return self._displace(own)
+        if len(self._connections) >= settings.max_connections:
+            return self._displace(self._connections)
+        return True
+
+    def _displace(self, candidates: Iterable[WebConnection]) -> bool:
         """Closes an unprotected connection of the address that has most of them. Returns False if there is none."""
         by_address: dict[str, list[WebConnection]] = {}
-        for connection in self._connections:
+        for connection in candidates:
             if not connection.is_protected:
                 by_address.setdefault(connection.group, []).append(connection)
         if not by_address:

@@ -166,6 +166,16 @@ async def test_idle_connections_are_displaced_and_authenticated_requests_are_not
             assert (await read_to_end(stream)).endswith(b"released")
 
 
+@pytest.mark.parametrize(("proxies", "answer"), [([], b""), (["127.0.0.1"], b"hi")])
+async def test_only_a_proxy_may_exceed_the_connections_of_an_address(proxies, answer):
+    async with serving(max_connections_per_address=1, proxies=TrustedProxies(proxies)) as world:
+        await world.connect(head("/held"))
+        await until(lambda: world.running == 1)
+        request = head("/echo", "Content-Length: 2") + b"hi"
+        assert (await ask(world, request))[-2:] == answer
+        world.release.set()
+
+
 @pytest.mark.parametrize(
     "upgrade",
     [("Upgrade: h2c", "HTTP2-Settings: "), ("Upgrade: h2c", "HTTP2-Settings: A"),
