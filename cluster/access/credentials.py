@@ -38,6 +38,7 @@ _ANSWERS_BYTES = 16 * MIB
 _ANSWER_BYTES = 1024  # an estimate, without the content of a session
 MAX_UNKNOWN = 32  # limit on concurrent reads for key ids that are probably forged
 _KEY_LIST_SECONDS = 10.0  # how often the ids of all keys are listed during a flood of forged ones
+_RECONNECT_SECONDS = 2.0  # for a node that was paused to reach its peers again
 
 
 @attrs.define(eq=False)
@@ -72,6 +73,7 @@ class AccessKeyLookup:
         self._answers_as_of = 0
         self._reads: dict[bytes, _Read] = {}
         self._unknown = 0  # the number of reads in progress that count against MAX_UNKNOWN
+        self._is_in_outage = False  # the last read has found no quorum
         self._listed_keys: frozenset[bytes] = frozenset()  # as of the last flood
         self._listed_at = NEVER
         # The master key and the root key pair of the state directory, for a node that has started without a quorum.
@@ -200,7 +202,7 @@ class AccessKeyLookup:
         """
         began = trio.current_time()
         try:
-            known, version_ballot = await self._read_record(name, kept)
+            known, version_ballot = await self._read_patiently(name, kept)
             if not read.is_outdated:
                 self.leases.keep(name, known, version_ballot, began)
                 if isinstance(known, KeyPair) and known != self.root:
@@ -220,6 +222,27 @@ class AccessKeyLookup:
             if self._reads.get(name) is read:
                 del self._reads[name]
             read.done.set()
+
+    async def _read_patiently(
+        self, name: bytes, kept: LeaseEntry | None
+    ) -> tuple[KnownRecord | None, Ballot | None]:
+        """Like `_read_record`, but tries once more before an outage begins, in which `kept` would be used again.
+
+        A node that resumes after a pause lacks a quorum for a moment, and may have missed a revocation.
+        """
+        try:
+            found = await self._read_record(name, kept)
+        except UnavailableError:
+            if kept is None or self._is_in_outage:
+                raise
+            await trio.sleep(_RECONNECT_SECONDS)
+            try:
+                found = await self._read_record(name, kept)
+            except UnavailableError:
+                self._is_in_outage = True
+                raise
+        self._is_in_outage = False
+        return found
 
     async def _read_record(
         self, name: bytes, kept: LeaseEntry | None

@@ -98,6 +98,21 @@ async def test_a_node_that_is_cut_off_lets_known_keys_in_for_the_outage_and_not_
     assert await world.accepts(3, key) is False
 
 
+@in_world(outage=60.0)
+async def test_a_node_that_is_just_reconnecting_does_not_take_that_for_an_outage(world, key):
+    isolate(world, 3)
+    await world.operate(1, key, disabled=True)
+    await trio.sleep(5)
+
+    async def reconnect():
+        await trio.sleep(0.1)
+        world.network.heal()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(reconnect)
+        assert await world.accepts(3, key) is False
+
+
 @in_world(outage=0.0)
 async def test_without_a_bridge_a_node_that_is_cut_off_obeys_the_lease_by_saying_nothing(
     world, key
