@@ -58,7 +58,7 @@ def node_accept_clock(*, node: str, state: Path | None, as_json: bool) -> None:
     """Confirm that a node's clock is right after it has jumped.
 
     The node then uses the new time at once to expire objects and uploads, and to end retention periods. Otherwise it
-    waits for as long as the jump.
+    waits for as long as the jump. If all clocks have jumped, confirm a majority of them, and the others follow.
     """
     clock = call_node(state, api.AcceptClock(node))
     if clock.doubt:

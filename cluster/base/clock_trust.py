@@ -177,20 +177,11 @@ class JumpDetector:
                 self._pending.append(replace(jump, size_ms=-back_ms))
 
 
-def is_confirmed(clock: ClockReading, others: Collection[ClockReading], nodes: int) -> bool:
-    """Returns whether the other nodes' clocks confirm that a jump was a correction.
-
-    A majority of the cluster's `nodes`, reachable or not, must agree with the clock. So must most of the clocks that
-    have not jumped themselves, because a bad time server moves all of its clients together.
-    """
-    agreeing = 1 + sum(clock.agrees_with(other) for other in others)
-    witnesses = [other for other in others if not other.jumped_ms]
-    agreeing_witnesses = sum(clock.agrees_with(witness) for witness in witnesses)
-    return 2 * agreeing > nodes and 2 * agreeing_witnesses > len(witnesses)
-
-
 def has_steady_majority(clock: ClockReading, heard: Collection[ClockReading], nodes: int) -> bool:
-    """Returns whether most of the cluster's `nodes` show the time of `clock` without having jumped to it."""
+    """Returns whether most of the cluster's `nodes` show the time of `clock` without having jumped to it.
+
+    Nothing less confirms a jump, because a bad time server moves all of its clients, also those that start with it.
+    """
     steady = [other for other in heard if not other.jumped_ms and clock.agrees_with(other)]
     return 2 * len(steady) > nodes
 

@@ -20,7 +20,6 @@ from cluster.base.clock_trust import (
     JumpDetector,
     find_shared_jump_ms,
     has_steady_majority,
-    is_confirmed,
     judge_clock,
 )
 from cluster.base.ids import NodeId
@@ -109,9 +108,7 @@ class ClockWatch:
         self._hybrid = hybrid
         self._detector = JumpDetector(self._offset_ms(), runtime.steady_ms())
         self._history = ClockHistory()
-        self._met: set[NodeId] = set()  # the peers that this process has ever heard
-        # The peers that were running before this clock jumped, or have noticed a jump themselves.
-        self._witnesses: set[NodeId] = set()
+        self._agreeing: set[NodeId] = set()  # the peers that had this time when last heard
         self._file: Path | None = None
         self._stored: _StoredClock | None = None  # what this process has written to that file
         self._storing = trio.Lock()
@@ -197,36 +194,23 @@ class ClockWatch:
     def _share_doubt(self, peers: Mapping[NodeId, ClockReading]) -> None:
         """Distrusts this clock if it shows the same time as a clock that has jumped, and no majority vouches for it.
 
-        A node that has started after such a jump has not seen it. The check runs whenever a peer is heard for the first
-        time.
+        This node may have started with the same wrong time. The check runs only when a peer begins to agree, so that
+        the nodes do not renew each other's doubt.
         """
-        if self._met.issuperset(peers):
-            return
-        self._met.update(peers)
         own = self.own()
-        size_ms = find_shared_jump_ms(own, peers.values(), len(self._layout().nodes))
-        if size_ms and not own.jumped_ms:
+        agreeing = {peer for peer, clock in peers.items() if own.agrees_with(clock)}
+        has_news = not agreeing <= self._agreeing
+        self._agreeing = self._agreeing.difference(peers) | agreeing
+        if not has_news or own.jumped_ms:
+            return
+        if size_ms := find_shared_jump_ms(own, peers.values(), len(self._layout().nodes)):
             self._detector.doubt(size_ms, self._runtime.steady_ms())
 
     def _accept_if_confirmed(self) -> None:
-        """Accepts a jump of this clock as a correction if the clocks of the peers confirm the new time.
-
-        A peer that has started after a forward jump may have the same faulty time server. It therefore confirms the
-        jump only as part of a majority whose clocks have not jumped.
-        """
+        """Accepts a jump of this clock as a correction if a majority has the new time without a jump."""
         own = self.own()
-        peers = self._read_peers()
-        # A peer is a witness if it was heard before this clock jumped, or has noticed a jump of its own.
-        self._witnesses = {
-            peer
-            for peer, clock in peers.items()
-            if peer in self._witnesses or clock.jumped_ms or not own.jumped_ms
-        }
-        node_count = len(self._layout().nodes)
-        confirming = list(peers.values())
-        if own.jumped_ms > 0 and not has_steady_majority(own, confirming, node_count):
-            confirming = [peers[peer] for peer in self._witnesses]
-        if own.jumped_ms and is_confirmed(own, confirming, node_count):
+        peers = self._read_peers().values()
+        if own.jumped_ms and has_steady_majority(own, peers, len(self._layout().nodes)):
             self._detector.accept(own.offset_ms, self._runtime.steady_ms())
 
     def _read_peers(self) -> dict[NodeId, ClockReading]:

@@ -96,11 +96,13 @@ def test_every_node_names_the_one_whose_clock_is_wrong(error_ms, restarts):
     run(scenario)
 
 
-def test_clocks_that_jump_together_need_only_one_confirmation():
+def test_clocks_that_jump_together_need_the_operator_on_a_majority():
     async def scenario(world, bucket):
         world.set_clocks(NODES, 2 * HOUR_MS)
         assert await named(world) == set(NODES)
         await world.processes[SECOND].core.clock_watch.accept()
+        assert await named(world) == {FIRST, THIRD}
+        await world.processes[THIRD].core.clock_watch.accept()
         assert await named(world) == set()
 
     run(scenario)
@@ -115,7 +117,8 @@ def test_a_node_that_starts_after_the_others_have_jumped_shares_their_doubt(way_
             world.set_clocks(NODES, 60 * DAY_MS)
         assert await named(world) == set(NODES)
         if way_out == "accept":
-            await world.processes[THIRD].core.clock_watch.accept()
+            for node in SECOND, THIRD:
+                await world.processes[node].core.clock_watch.accept()
         else:
             world.set_clocks(NODES, 0)
         assert await named(world) == set()
@@ -141,13 +144,26 @@ def test_one_jump_and_one_start_with_its_time_make_no_trusted_majority(is_first_
     run(scenario)
 
 
-def test_a_node_that_had_the_new_time_before_the_others_confirms_their_jump():
+def test_a_node_that_has_started_ahead_stays_in_doubt_when_another_jumps_to_its_time():
     async def scenario(world, bucket):
-        world.set_clocks([FIRST, SECOND], -60 * DAY_MS)
-        await world.restart([FIRST, SECOND])
+        world.set_clocks([THIRD], 60 * DAY_MS)
+        await world.restart([THIRD])
         assert await named(world) == {THIRD}
+        world.set_clocks([SECOND, THIRD], 60 * DAY_MS)
+        assert await named(world) == set(NODES)
         world.set_clocks(NODES, 0)
         assert await named(world) == set()
+
+    run(scenario)
+
+
+def test_a_common_jump_outlasts_restarts_in_turn_that_forget_it():
+    async def scenario(world, bucket):
+        world.set_clocks(NODES, 60 * DAY_MS)
+        for node in NODES:
+            assert await named(world) == set(NODES)
+            await world.restart([node])
+        assert await named(world) == set(NODES)
 
     run(scenario)
 

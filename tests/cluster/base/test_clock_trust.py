@@ -7,7 +7,7 @@ from cluster.base.clock_trust import (
     SETTLING_MS,
     ClockReading,
     JumpDetector,
-    is_confirmed,
+    has_steady_majority,
     judge_clock,
 )
 
@@ -95,8 +95,8 @@ def test_the_first_date_of_a_clock_that_was_never_set_is_trusted():
     ("clock", "others", "nodes", "confirmed"),
     [
         (CORRECTED, [RIGHT, RIGHT], 3, True),
-        (CORRECTED, [RIGHT], 3, True),
-        (CORRECTED, [RIGHT, CORRECTED], 3, True),
+        (CORRECTED, [RIGHT], 3, False),
+        (CORRECTED, [RIGHT, CORRECTED], 3, False),
         (CORRECTED, [RIGHT], 5, False),
         (CORRECTED, [], 1, False),
         (JUMPED, [JUMPED, JUMPED], 3, False),
@@ -105,4 +105,4 @@ def test_the_first_date_of_a_clock_that_was_never_set_is_trusted():
     ],
 )
 def test_which_peers_confirm_a_clock_jump(clock, others, nodes, confirmed):
-    assert is_confirmed(clock, others, nodes) is confirmed
+    assert has_steady_majority(clock, others, nodes) is confirmed

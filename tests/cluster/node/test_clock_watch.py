@@ -173,7 +173,7 @@ async def test_a_wrong_jump_that_is_undone_delays_no_expiry(machine, restarts):
 
 
 async def test_a_stopping_node_stores_a_jump_that_it_has_not_polled(machine):
-    with trio.move_on_after(0.1):
+    with trio.move_on_after(0):
         machine.runtime.jumped_ms = DAY
         await machine.watch.run(lambda: None)
     await machine.start(after_ms=1000, error_ms=DAY)

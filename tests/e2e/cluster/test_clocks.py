@@ -55,7 +55,8 @@ def test_a_cluster_that_was_formed_in_the_future_survives_the_correction(tmp_pat
         with closing(cluster.client(2)) as client:
             assert client.ask("GET", "/bucket/key")[2] == b"x" * 100_000
 
-        assert first.storectl("node", "accept-clock").returncode == 0
+        for node in first, third:
+            assert node.storectl("node", "accept-clock").returncode == 0
         block_until(lambda: not clock_warnings(second))
         assert not any(" bug " in node.log.read_text() for node in cluster.nodes)
 
