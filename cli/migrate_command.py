@@ -74,7 +74,8 @@ _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
     "--delete",
     "deletes",
     is_flag=True,
-    help="Delete the versions and settings that only TARGET has. Never use this after the cut-over.",
+    help="Delete the versions and settings that only TARGET has, and report such buckets. Never use this "
+    "after the cut-over.",
 )
 @click.option(
     "--quick",

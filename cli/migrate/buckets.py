@@ -11,6 +11,7 @@ from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.keys import ONLY_ON_NODE, migrate_key
 from cli.migrate.plan import plan_catch_up
 from cli.migrate.report import Finding
+from cli.migrate.server import ServerSource
 from cli.migrate.settings import copy_settings, examine_bucket, prepare_bucket
 from cli.migrate.source import MigrationSource, SourceListing
 from cluster.base.supervision import run_together
@@ -22,6 +23,10 @@ _KEYS_AHEAD = 1000  # so that the tasks have work while the next page is listed
 _DELETED_BUCKET = (
     "This bucket has been deleted in the target, and stays deleted. To add what MinIO has stored in it since the "
     "import, create it, and run the command again."
+)
+_SURPLUS_BUCKET = (
+    "Only the target has this bucket, and --delete leaves it alone. If it was deleted from the source, delete it from "
+    "the target with its objects. Otherwise, name the buckets to copy."
 )
 
 
@@ -51,6 +56,23 @@ async def migrate_bucket(run: Migration, name: str) -> None:
             Finding(is_loss=True, reason=f"This bucket is incomplete. {error}", bucket=name)
         )
     run.report.counts.buckets += 1
+
+
+async def report_surplus_buckets(run: Migration, originals: Sequence[str]) -> None:
+    """Reports the buckets that only the target has. Raises RemoteError if it cannot be reached.
+
+    They are not deleted, because they may be the target's own, or hidden from the key of the source.
+    """
+    try:
+        copies = await ServerSource(run.target).bucket_names()
+    except RemoteError as error:
+        if not error.status:
+            raise
+        reason = f"Buckets that were deleted from the source may be left in the target. {error}"
+        run.report.add(Finding(is_loss=False, reason=reason, subject="the list of buckets"))
+        return
+    for name in sorted(set(copies).difference(originals)):
+        run.report.add(Finding(is_loss=True, reason=_SURPLUS_BUCKET, bucket=name))
 
 
 async def _catch_up(

@@ -14,7 +14,7 @@ import trio
 from cli import exits
 from cli.client import call_node, describe_silence
 from cli.exits import fail
-from cli.migrate.buckets import migrate_bucket
+from cli.migrate.buckets import migrate_bucket, report_surplus_buckets
 from cli.migrate.catch_up import IMPORT_QUERY, ImportedVolume, open_catch_up
 from cli.migrate.context import Migration
 from cli.migrate.minio.export import IamExport, read_iam_export
@@ -228,6 +228,8 @@ async def migrate_store(
             try:
                 for name in names:
                     await migrate_bucket(run, name)
+                if run.deletes and not buckets:
+                    await report_surplus_buckets(run, names)
             except RemoteError as error:
                 problem = str(error).rstrip(".")
                 interruption = Interruption(f"{problem}. {_RESUME}", exits.UNREACHABLE)

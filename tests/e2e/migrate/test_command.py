@@ -143,6 +143,15 @@ def test_what_is_not_carried_over_is_reported_and_newer_data_stays(stores, tmp_p
     assert_equal(stores, "partly")
 
 
+def test_a_bucket_that_only_the_target_has_is_kept_and_fails_a_run_that_deletes(stores):
+    stores.new.create_bucket(Bucket="gone")
+    stores.new.put_object(Bucket="gone", Key="key", Body=b"deleted in the source")
+    command = migration(*stores.nodes, "--delete", "--quick")
+    done = run_to_end(command)
+    assert (done.returncode, "  gone" in done.stdout.splitlines()) == (1, True)
+    assert stores.new.head_object(Bucket="gone", Key="key")
+
+
 def test_the_copy_that_a_user_has_made_of_an_unreadable_object_is_not_deleted(stores):
     source, target = stores.nodes
     for s3 in (stores.old, stores.new):
