@@ -27,6 +27,10 @@ from cluster.topology.safe_steps import judge_target_code
 from cluster.topology.tolerance import Tolerance, tolerates, weakest
 
 _FORCE = "To accept that, repeat the request with --force."
+_NOT_IMPORTED = (
+    "Some objects are only in MinIO's files, where they would not get the new parity. First move them with "
+    "`storectl node remove-minio-files`."
+)
 
 
 def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
@@ -35,15 +39,19 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     It runs the planner, which takes seconds in a large store. Drives that are not in the layout yet count as well.
 
     Raises:
-        ConfigError: The store has this code, or lacks drives or space for it. Or, without `force`, it survives the loss
-            of a drive, a machine or a zone now, and would not with this code, or it would survive fewer failures on
-            the way than both now and afterwards.
+        ConfigError: The store has this code, lacks drives or space for it, or has objects in MinIO's files that would
+            not get its parity. Or, without `force`, it survives the loss of a drive, a machine or a zone now, and would
+            not with this code, or it would survive fewer failures on the way than both now and afterwards.
     """
     layout = inventory.with_new_drives()
     disks = disks_of(layout)
     refusal = f"the code cannot be changed to {target}."
     before = weakest_assignment(inventory.layout)
     begun = begin_code_change(layout, target)
+    # Going back must always be possible, because it is the way out of a change that has filled a drive.
+    is_reversal = layout.code_change is not None and target in layout.code_change.former
+    if layout.import_stage and target.m > layout.m and not is_reversal:
+        raise ConfigError(f"{refusal} {_NOT_IMPORTED}")
     try:
         # During the change, the partitions have the positions of the wider of the two codes.
         wide = plan_assignment(begun)
@@ -53,8 +61,6 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     except ShortageError as error:
         raise ConfigError(f"{refusal} {error}") from error
 
-    # Going back must always be possible, because it is the way out of a change that has filled a drive.
-    is_reversal = layout.code_change is not None and target in layout.code_change.former
     outage = _describe_outage(inventory, disks, wide)
     lack = outage or _describe_lack(inventory, disks, on_the_way, after)
     if lack and not is_reversal:

@@ -260,7 +260,8 @@ class BackgroundImport:
             case ImportPhase.RESTING:
                 return (
                     "the data of the imported objects is only in MinIO's files, where it is neither scrubbed nor "
-                    f"repaired: do not delete them. {_REMOVAL} moves it, and gives up the way back"
+                    "repaired, and where the store's code and failure tolerance do not apply: do not delete them. "
+                    f"{_REMOVAL} moves it, and gives up the way back"
                 )
             case _:
                 total = f" of {state.keys:,}" if state.keys >= state.moved_keys else ""

@@ -50,7 +50,8 @@ async def sweep_keys(run: ImportRun) -> None:
     state = run.state
     _, free_bytes = await run.measure_space()
     # Nothing rebuilds MinIO's shards after the loss of a drive. The copy must leave the clients some space, though.
-    will_copy = len(run.originals.volume.drives) > 1 and state.data_bytes < free_bytes * 3 // 4
+    has_several_drives = len(run.originals.paths) > 1 or run.node.layout.m > 0
+    will_copy = has_several_drives and state.data_bytes < free_bytes * 3 // 4
     await run.save(
         phase=ImportPhase.COPYING if will_copy else ImportPhase.RESTING, position=WalkPosition()
     )

@@ -199,6 +199,18 @@ def test_a_narrower_code_needs_force_if_losing_a_domain_during_the_change_is_fat
     assert plan_code(found, Code(2, 1), force=True).after.tolerates_machines == 1
 
 
+def test_parity_is_not_added_while_objects_are_only_in_the_files_of_minio():
+    def importing(layout):
+        return inventory(replace(layout, import_stage="data"), used=0.1)
+
+    with pytest.raises(ConfigError, match="remove-minio-files"):
+        plan_code(importing(store(1, 3, 1, 0)), Code(2, 1), force=True)
+    layout = store(1, 6, 4, 2)
+    plan_code(importing(layout), Code(5, 1), force=True)
+    narrowed = code.begin_recoding(code.begin_code_change(layout, Code(5, 1)))
+    plan_code(importing(narrowed), Code(4, 2), force=True)
+
+
 def test_a_change_that_cannot_end_without_a_failed_drive_is_refused_unless_it_goes_back():
     def degraded(layout):
         return inventory(layout, used=0.1, without=drive_ref(1, 0))

@@ -153,6 +153,20 @@ def test_a_copy_that_version_1_2_has_made_is_kept_only_if_it_is_complete(tmp_pat
 
 
 @pytest.mark.long
+def test_the_data_of_one_drive_is_copied_if_the_store_begins_with_more(tmp_path):
+    server = server_on("single", tmp_path)
+    for name in "second", "third":
+        (tmp_path / name).mkdir()
+        server.drives.append(tmp_path / name)
+    with server.serving("MinioFilesRemain"):
+        assert "only in MinIO's files" not in server.warnings()
+    shutil.rmtree(server.drives[0])
+    server.drives[0].mkdir()
+    with server.serving():
+        assert server.ask("GET", "/plain/SHA1") == (200, b"summed")
+
+
+@pytest.mark.long
 def test_nothing_is_imported_again_after_the_loss_of_the_first_disk(tmp_path):
     server = server_on("erasure", tmp_path)
     with server.serving("MinioFilesRemain"):
