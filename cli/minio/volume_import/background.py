@@ -97,7 +97,7 @@ class BackgroundImport:
             raise ConfigError("that survey is out of date, so nothing was removed: try again")
         assert self._space is not None
         # Clients may have taken space while the operator was being asked.
-        refusal = await run.originals.run(partial(explain_refused_removal, self._space))
+        refusal = await explain_refused_removal(run, self._space)
         if refusal and run.state.phase < ImportPhase.MOVING:
             raise ConfigError(refusal)
         await store_description(run.node.core, run.originals)

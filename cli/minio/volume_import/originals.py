@@ -47,6 +47,14 @@ class Originals:
                 raise UnavailableError(str(error)) from error
             return ErasureVolume("", [])
 
+    def find_late_drives(self) -> list[Path]:
+        """Returns MinIO's drives that have appeared since the volumes were opened. It blocks."""
+        try:
+            present = open_volume(self.paths).drives
+        except ConfigError:
+            return []
+        return [drive for drive in present if drive not in self.volume.drives]
+
     async def find(self, bucket: str, key: str) -> VolumeKey:
         """Reads the metadata of one key."""
         return await self.read(lambda: _make_importable(self._open_bucket(bucket).find(key)))

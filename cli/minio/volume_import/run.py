@@ -15,6 +15,7 @@ from cli.minio.volume_import.reading import OriginalData
 from cli.minio.volume_import.record_file import ImportRecord, spread_import_record
 from cli.minio.volume_import.state import ImportState, WalkPosition, import_document
 from cli.minio.volume_reader.base import VolumeKey
+from cluster.admin.unreadable import name_absent_drives
 from cluster.base.errors import NotFoundError
 from cluster.base.supervision import Emit
 from cluster.drives.shared_space import divide_shared_space
@@ -110,6 +111,17 @@ class ImportRun:
         with suppress(NotFoundError):
             return await self.node.store.get_bucket(name)
         return None
+
+    async def describe_absent_disk(self) -> str:
+        """Returns why a move would miss the files on some disk, with the way out, or ""."""
+        if absent := name_absent_drives(self.node.core):
+            return (
+                f"{absent[0]} is out of service, so MinIO's files on its disk would stay for ever: bring it back, or "
+                "replace it"
+            )
+        if late := await self.originals.run(self.originals.find_late_drives):
+            return f"MinIO's files in {late[0]} were absent at the start: restart the node"
+        return ""
 
     async def measure_space(self) -> tuple[int, int]:
         """Returns how many bytes of records, and how many of data, fit until the first drive reaches its reserve."""

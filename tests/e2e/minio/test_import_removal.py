@@ -209,6 +209,25 @@ def test_an_interrupted_removal_goes_on_by_itself(tmp_path):
         server.remove_minio().check_returncode()
 
 
+def test_the_files_of_an_absent_disk_are_not_left_behind_unnoticed(tmp_path):
+    server = server_on("erasure", tmp_path)
+    last = server.drives[-1]
+    with server.serving("MinioFilesRemain"):
+        pass
+    away = last.rename(tmp_path / "away")
+    last.mkdir()
+    with server.serving():
+        assert "out of service" in server.remove_minio("--yes").stderr
+        away.rename(last)
+        block_until(lambda: "restart the node" in server.remove_minio("--dry-run").stderr)
+    with server.serving():
+        server.remove_minio("--yes").check_returncode()
+        assert not list(tmp_path.rglob("xl.meta"))
+        (last / ".minio.sys").mkdir()  # as on a disk that returns after its replacement
+        repeated = server.remove_minio("--yes")
+        assert (repeated.returncode, str(last) in repeated.stderr) == (1, True)
+
+
 def test_data_that_has_lost_its_metadata_is_not_removed(tmp_path):
     server = server_on("single", tmp_path)
     (tmp_path / "data/plain/described/xl.meta").unlink()

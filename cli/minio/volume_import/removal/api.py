@@ -24,7 +24,7 @@ class RemovalSurvey(msgspec.Struct):
         accepted_gaps: See ImportState.
         is_changed: MinIO has changed its data since the import began.
         failure: Why the survey could not be completed.
-        refusal: What space the move lacks, if it has not begun.
+        refusal: What space or which disk the move lacks, if it has not begun.
     """
 
     begun_ms: int

@@ -18,6 +18,7 @@ from cli.output.console import paragraph
 from cli.output.text import format_size, plural
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
+from ext.minio.launch.volumes import MINIO_DIRECTORY, has_minio_files
 
 _POLL_SECONDS = 0.25
 _POLLS_PER_LINE = 40
@@ -35,7 +36,7 @@ def remove_minio_files(
     """Has the node survey the volumes, asks for consent, and waits until MinIO's files are removed.
 
     A removal that was confirmed earlier is only followed. Raises ConfigError if the removal is refused, and OSError if
-    it has stalled.
+    it has stalled or has missed a volume.
     """
     if not _is_importing(volumes, state):
         paragraph("These directories hold no files of MinIO's.")
@@ -63,6 +64,11 @@ def remove_minio_files(
         paragraph(f"The removal was confirmed earlier: {status.progress}.")
         return
     _follow(state, lambda status: status.phase is ImportPhase.ENDED)
+    if left := next(filter(has_minio_files, volumes), None):
+        raise OSError(
+            f"the move has ended, but {left} still has MinIO's files, because it was absent or copied meanwhile. Once "
+            f"all objects can be read, delete {MINIO_DIRECTORY} and the directories of the buckets there"
+        )
     paragraph("MinIO's files are removed.")
 
 

@@ -22,7 +22,7 @@ from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.state import ImportPhase
 from cli.minio.volume_reader.base import VolumeKey
 from cli.minio.volume_reader.file_mode import FileVolume
-from cluster.base.errors import ClusterError, NotImportedError, StorageFullError
+from cluster.base.errors import ClusterError, NotImportedError, StorageFullError, UnavailableError
 from cluster.base.supervision import run_for_each
 from cluster.objects.model import Version
 from ext.remotes.listing import ListedVersion
@@ -73,6 +73,9 @@ async def move_data(run: ImportRun) -> MigrationReport:
             return mover.left
         await trio.sleep(_MEASURED_SECONDS)
         mover = _Mover(run)
+    # Only the end waits for a disk, because the move may free the space that returns its drive to service.
+    if absence := await run.describe_absent_disk():
+        raise UnavailableError(absence)
     # No record may be left behind, whatever the walk has missed.
     if not run.state.is_copied:
         external = await count_external(run, mover.left)

@@ -73,13 +73,15 @@ async def survey_removal(
     await originals.run(partial(require_stopped, originals.paths, activity))
     survey.findings = list(report.groups.values())
     if state.phase is not ImportPhase.MOVING:
-        survey.refusal = await originals.run(partial(explain_refused_removal, space))
+        survey.refusal = await explain_refused_removal(run, space)
     return space
 
 
-def explain_refused_removal(space: MoveSpace) -> str:
-    """Returns why the move must not begin now, with the way out, or "". It blocks. Raises OSError."""
-    shortage = space.describe_shortage()
+async def explain_refused_removal(run: ImportRun, space: MoveSpace) -> str:
+    """Returns why the move must not begin now, with the way out, or "". Raises ClusterError and OSError."""
+    if absence := await run.describe_absent_disk():
+        return f"{absence}. Nothing was removed"
+    shortage = await run.originals.run(space.describe_shortage)
     if not shortage:
         return ""
     return (
