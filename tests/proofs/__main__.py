@@ -18,7 +18,7 @@ from tests.proofs.record import Record, Result
 LOGS = Path(".cache/proofs")
 # The arguments of make. The short ones come first, because a fix of the product outdates all earlier results.
 PROOFS = {
-    "upgrade": ["long", "WORKERS=0", "CASES=undone_once_fails_no_request[4]"],
+    "upgrade": ["long", "WORKERS=0", "CASES=test_previous_release"],
     "postgres": ["postgres"],
     "chaos": ["chaos"],
     "fuzz": ["fuzz", "SECONDS=60"],
