@@ -27,6 +27,11 @@ _SURPLUS = (
     "Only the target has this version. It was deleted from the source after an earlier run, or written to the "
     "target. --delete removes such versions."
 )
+_UNLISTED = (
+    "MinIO serves this key but does not list it, because an object has the name of one of its directories. Its copy "
+    "stays, but may be outdated, and other keys in that directory may be missing. Delete all versions of that object "
+    "in MinIO, or stop MinIO and migrate from its directories."
+)
 _LEFT_OUT = (
     "This version is left out, because it has been deleted or replaced in the target, or is not dated between the "
     "import and now. If you need it, download it from MinIO and upload it."
@@ -96,6 +101,11 @@ async def _reconcile(
     copies: Sequence[ListedVersion],
 ) -> None:
     run = bucket.run
+    may_be_unlisted = run.is_from_minio and not originals and "/" in key
+    must_ask = run.deletes and may_be_unlisted
+    if must_ask and await run.source.serves_unlisted(bucket.name, key, copies):
+        bucket.report(_UNLISTED, key)
+        return
     plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
     unreadable: dict[ListedVersion, str] = {}
     if plan.surplus or plan.overtaken:

@@ -8,6 +8,7 @@ import attrs
 import msgspec
 
 from cli.migrate.minio.detection import is_minio
+from cli.migrate.plan import portable_id
 from cli.migrate.report import Finding
 from cli.migrate.source import MigrationSource, OriginalVersion, SourceListing
 from ext.minio.capacity import MinioQuota
@@ -26,6 +27,7 @@ from s3.objects.lock import Lock
 from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteRequest, RemoteResponse, RemoteS3
 
+_ABSENT_OR_MARKER = frozenset({404, 405})  # the statuses of a HEAD
 _CUSTOMER_KEY = (
     "The source refuses to send this version. That is normal if it is encrypted with a client's key (SSE-C); copy "
     "it with a program that has the key."
@@ -136,6 +138,22 @@ class ServerSource(MigrationSource):
     async def versions(self, bucket: str, key: str) -> list[ListedVersion]:
         """Lists the key."""
         return await list_key(self._server, bucket, key)
+
+    async def serves_unlisted(
+        self, bucket: str, key: str, copies: Sequence[ListedVersion], /
+    ) -> bool:
+        """Sends HEADs. MinIO lists nothing below a key that has a version, such as a/b if there is an object a."""
+        ids = [portable_id(copy, is_suspended=False) for copy in copies if not copy.is_marker]
+        queries = [{}, *({"versionId": version_id} for version_id in ids if version_id)]
+        for query in queries:
+            try:
+                await self._server.call(RemoteRequest("HEAD", bucket, key, query))
+            except RemoteError as error:
+                if error.status not in _ABSENT_OR_MARKER:
+                    raise
+            else:
+                return True
+        return False
 
     def original(self, bucket: str, key: str, version: ListedVersion, /) -> OriginalVersion:
         """Sends no request yet."""

@@ -36,6 +36,10 @@ _IDS_CHANGE = (
     "The target has not finished its upgrade, so null versions and the versions of MinIO get new ids. To keep them, "
     "run `storectl cluster upgrade` there first, and migrate into an empty bucket."
 )
+_MAY_BE_UNLISTED = (
+    "A running MinIO does not list the key a/b if there is also an object or a delete marker a, so such keys are not "
+    "copied. If your applications may have written any, stop MinIO and migrate from its directories, too."
+)
 _UNLIKE_MINIO = {
     "acl": (
         "MinIO ignores ACLs. Here they are stored, and a grant to another account is in force. Public grants are "
@@ -50,9 +54,11 @@ _UNLIKE_MINIO = {
 
 
 def report_unlike_minio(run: Migration) -> None:
-    """Reports how all buckets differ from those of MinIO, whatever their settings are."""
+    """Reports how all buckets may differ from those of MinIO, whatever their settings are."""
     for setting, reason in _UNLIKE_MINIO.items():
         _report(run, "", f"{setting} of every bucket", reason, is_loss=False)
+    if isinstance(run.source, ServerSource):
+        _report(run, "", "keys of every bucket", _MAY_BE_UNLISTED, is_loss=False)
 
 
 async def prepare_bucket(bucket: BucketMigration) -> None:

@@ -90,6 +90,12 @@ class MigrationSource(abc.ABC):
     async def versions(self, bucket: str, key: str) -> list[ListedVersion]:
         """Returns the versions that a key has now, oldest first."""
 
+    async def serves_unlisted(
+        self, _bucket: str, _key: str, _copies: Sequence[ListedVersion], /
+    ) -> bool:
+        """Returns whether a MinIO serves a key that it has not listed, or the original of one of these copies."""
+        return False
+
     @abc.abstractmethod
     def original(self, bucket: str, key: str, version: ListedVersion, /) -> OriginalVersion:
         """Returns the access to a version that this source has listed."""

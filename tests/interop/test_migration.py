@@ -12,7 +12,7 @@ from tests.support.migrate.stores import connect, fill, migrate, migration, put_
 from tests.support.minio.server import KMS_KEY, running_minio
 
 pytestmark = pytest.mark.interop
-OF_EVERY_MIGRATION = ["acl of every bucket", "policy of every bucket"]
+OF_EVERY_MIGRATION = ["acl of every bucket", "keys of every bucket", "policy of every bucket"]
 
 
 @pytest.fixture
@@ -75,3 +75,33 @@ def test_an_empty_last_part_is_not_mistaken_for_corruption(servers):
         put_parts(old, "streamed", "key", [5 << 20, 0])
         assert subjects(migrate(minio, node)) == OF_EVERY_MIGRATION
         assert snapshot(new, "streamed") == snapshot(old, "streamed")
+
+
+@pytest.mark.parametrize("is_versioned", [False, True])
+def test_the_copy_of_a_key_that_minio_serves_but_does_not_list_is_not_deleted(
+    servers, is_versioned
+):
+    minio, node = servers
+    with closing(connect(minio)) as old, closing(connect(node)) as new:
+        old.create_bucket(Bucket="hiding")
+        if is_versioned:
+            old.put_bucket_versioning(
+                Bucket="hiding", VersioningConfiguration={"Status": "Enabled"}
+            )
+        old.put_object(Bucket="hiding", Key="reports/kept", Body=b"data")
+        gone = old.put_object(Bucket="hiding", Key="other/gone", Body=b"data")
+        migrate(minio, node)
+        old.delete_object(
+            Bucket="hiding", Key="other/gone", VersionId=gone.get("VersionId", "null")
+        )
+        if is_versioned:
+            old.delete_object(Bucket="hiding", Key="reports/kept")
+        cover = old.put_object(Bucket="hiding", Key="reports", Body=b"")
+        report = migrate(minio, node, "--delete", status=1)
+        (loss,) = (group for group in report["findings"] if group["is_loss"])
+        assert [one["key"] for one in loss["examples"]] == ["reports/kept"]
+        versions = new.list_object_versions(Bucket="hiding")["Versions"]
+        assert [version["Key"] for version in versions] == ["reports", "reports/kept"]
+        old.delete_object(Bucket="hiding", Key="reports", VersionId=cover.get("VersionId", "null"))
+        migrate(minio, node, "--delete")
+        assert snapshot(new, "hiding") == snapshot(old, "hiding")
