@@ -3,7 +3,8 @@
     DIR/storectl-drive/    in each directory
     DIR/storectl-state/    in the first one
 
-In the volumes of a MinIO, both are in DIR/.storectl/ instead.
+In the volumes of a MinIO, both are in DIR/.storectl/ instead. A further DIR may itself be a drive, if `drive add` got
+it before the command named it.
 
 Whatever else a directory holds is left alone. STORECTL_STATE does not move the state out of it, because an image sets
 that variable to a path that may not outlive the container. That path gets a link instead, which commands follow.
@@ -50,11 +51,15 @@ def launch_in(patterns: Sequence[str], *, imports: bool = False) -> Launch:
     if any(map(is_url, patterns)):
         raise ConfigError("DIR must be a directory: name a URL with --drives")
     directories = [Path(path).absolute() for pattern in patterns for path in expand_range(pattern)]
-    if formatted := _holding(COPIES[0], directories):
-        raise ConfigError(f"{formatted[0]} is a drive: start its node with --drives")
-    directories = _find_homes(directories, imports=imports)
-    drives = tuple(str(directory / DEFAULT_DRIVE) for directory in directories)
-    state = _find_state(directories, os.environ)
+    formatted = _holding(COPIES[0], directories)
+    if directories[0] in formatted:  # the state directory would be put into it
+        raise ConfigError(f"{directories[0]} is a drive: start its node with --drives")
+    homes = _find_homes(directories, imports=imports)
+    drives = tuple(
+        str(directory if directory in formatted else home / DEFAULT_DRIVE)
+        for directory, home in zip(directories, homes, strict=True)
+    )
+    state = _find_state(homes, os.environ)
 
     def adjust(config: Config) -> Config:
         if config.drives:
@@ -66,7 +71,7 @@ def launch_in(patterns: Sequence[str], *, imports: bool = False) -> Launch:
             admin_listen=config.admin_listen or console_address(),
         )
 
-    return Launch(directories=directories, adjust=adjust, greets=True)
+    return Launch(directories=homes, adjust=adjust, greets=True)
 
 
 def link_state(state: Path, environment: Mapping[str, str]) -> list[StateVariableTaken]:

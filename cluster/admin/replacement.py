@@ -26,8 +26,6 @@ from cluster.layout.members import DriveEntry
 from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
-from cluster.state.directory import find_volume
-from cluster.state.locations import only_directories
 from cluster.topology.changes.drive_list import replace_everywhere
 from cluster.topology.changes.positions import (
     PositionRef,
@@ -205,10 +203,7 @@ async def _choose_new(
         return None, unused
     problem = "has no path for it" if failed.ref.node == me else "is down"
     why = f"its node {failed.node_name} {problem}"
-    # The operator may name the DIR of `node start DIR...` instead of the drive's directory within it.
-    configured = {find_volume(path): path for path in only_directories(node.plan.directories)}
-    named = Path(new or failed.status.path)
-    directory = configured.get(named, named)
+    directory = node.node_drives.locate(Path(new or failed.status.path))
     can_reuse_path = failed.ref.node == me and directory in node.slots.plan.directories
     if new or can_reuse_path:
         # The directory may have been formatted already, by `drive add` or by an earlier attempt.

@@ -37,6 +37,14 @@ class NodeDrives:
         self._record_lock = trio.Lock()
         self.is_record_outdated = False  # the node record still names a retired drive
 
+    def locate(self, named: Path) -> Path:
+        """Returns the directory of the drive if `named` is a DIR of `node start DIR...`, and otherwise `named`."""
+        plan = self._slots.plan
+        if any(slot.path == named for slot in plan.slots):
+            return named
+        configured = only_directories(plan.directories)
+        return {find_volume(path): path for path in configured}.get(named, named)
+
     async def check_directory(self, path: Path, replacing: DriveId | None = None) -> bool:
         """Raises ConfigError unless the directory can become a drive of this node.
 

@@ -170,7 +170,7 @@ async def _add(
     target = context.find_node(request.node)
     if target != node.core.me:
         return await context.forward(target, replace(request, node=""))
-    directory = Path(request.directory)
+    directory = node.node_drives.locate(Path(request.directory))
     if not directory.is_absolute():
         raise ConfigError(f"{request.directory!r} is not an absolute path")
     await node.node_drives.check_directory(directory)

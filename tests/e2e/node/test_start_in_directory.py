@@ -1,5 +1,6 @@
 """`storectl node start DIR` needs no other argument."""
 
+import json
 import os
 import re
 import shutil
@@ -67,6 +68,28 @@ def test_a_new_disk_is_replaced_by_the_name_of_its_directory(tmp_path):
         done = node.storectl("drive", "replace", str(third), "--yes")
         assert done.returncode == 0, done.stderr
     assert (third / "storectl-drive/format.json").exists()
+
+
+@pytest.mark.long
+def test_a_disk_may_be_added_before_or_after_the_command_names_it(tmp_path):
+    first, second, third = disks = [tmp_path / f"disk{number}" for number in (1, 2, 3)]
+    command = ("node", "start", *map(str, disks))
+    for disk in disks:
+        disk.mkdir()
+    with running_in(first, ("node", "start", str(first)), ANY_PORT) as node:
+        node.storectl("drive", "add", str(second), "--yes", "--force").check_returncode()
+    with running_in(first, command, ANY_PORT) as node:
+        node.storectl("drive", "add", str(third), "--yes", "--force").check_returncode()
+        assert "does not exist" not in node.storectl("cluster", "status").stdout
+        node.storectl("layout", "code", "2+1", "--yes", "--force").check_returncode()
+    shutil.rmtree(second)
+    second.mkdir()
+    with running_in(first, command, ANY_PORT) as node:
+        node.storectl("drive", "replace", str(second), "--yes").check_returncode()
+    with running_in(first, command, ANY_PORT) as node:
+        drives = json.loads(node.storectl("cluster", "status", "--json").stdout)["drives"]
+    paths = first / "storectl-drive", second, third / "storectl-drive"
+    assert {drive["path"] for drive in drives} == set(map(str, paths))
 
 
 def test_a_copy_uses_its_own_state_directory_rather_than_a_link_to_that_of_the_original(tmp_path):
