@@ -125,6 +125,8 @@ def _print_replacement_plan(plan: api.ReplacementPlan) -> None:
     paragraph(f"{new} takes its place. {risk}")
     if old.removal_warning and not plan.renews_index:
         print_warning(old.removal_warning)
+    if plan.warning:
+        print_warning(plan.warning)
 
 
 def _describe_risk(now: int, then: int) -> str:

@@ -100,6 +100,9 @@ async def plan_replacement(
     tolerance_meanwhile = tolerates(changed, down | {new_ref.drive}, objects_only=True).drives
     down_afterwards = down - {failed.ref.drive}
     tolerance_afterwards = tolerates(node.layout, down_afterwards, objects_only=True).drives
+    if node.layout.import_stage:  # as in the status
+        tolerance_meanwhile = min(tolerance_meanwhile, 0)
+        tolerance_afterwards = min(tolerance_afterwards, 0)
     is_loss_accepted = accept_data_loss or failed.ref.drive in node.layout.given_up
     if renews_index and tolerance_meanwhile < 0 and not is_loss_accepted:
         raise ConfigError(_LAST_INDEX.format(name=failed.name))

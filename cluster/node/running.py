@@ -89,6 +89,9 @@ class Node:
         self.declarations: dict[str, Literal["pending", "applied", "refused"]] = {}  # by file
         self.import_status = ""  # the step of an import until whose end clients must wait
         self.describe_import: Callable[[], list[str]] = list  # its other steps, for the status
+        self.is_import_unreadable = (
+            False  # objects need MinIO's files, and too few drives have them
+        )
         self.rotation = SecretRotation(core, keyring, member, self._update_joining)
         self._emit = emit
         self._has_retired_key = False

@@ -1,7 +1,8 @@
 """Computes how many more failures the cluster tolerates, based on the status that its drives report.
 
 A drive with missing shards may lack the shard of any object, so it does not count as complete. The result may therefore
-be too low. It is too high only if shards are corrupt or missing and the drives have no record of that yet.
+be too low. It is too high only if shards are corrupt or missing and the drives have no record of that yet. Reads
+tolerate no failure while some data is only in MinIO's files, whose parity is unknown and is never restored.
 """
 
 from collections.abc import Collection, Sequence, Set as AbstractSet
@@ -70,6 +71,8 @@ def remaining_tolerance(
     def combine(of_reads: int, of_writes: int) -> tuple[int | None, int | None, int]:
         """Returns the numbers for both reads and writes, for reads, and for writes."""
         write = max(0, of_writes) if can_write else -1
+        if layout.import_stage:
+            of_reads = min(of_reads, 0)
         if not can_read:
             return -1, -1, write
         if is_unknown:

@@ -12,6 +12,7 @@ from cli.minio.volume_import import events
 from cli.minio.volume_import.activity import read_activity, require_unused
 from cli.minio.volume_import.changes import count_external
 from cli.minio.volume_import.description import store_description
+from cli.minio.volume_import.originals import VolumeLoss
 from cli.minio.volume_import.removal import unlinking
 from cli.minio.volume_import.removal.api import MinioImportStatus, RemovalSurvey
 from cli.minio.volume_import.removal.move import copy_data, move_data
@@ -46,6 +47,7 @@ class BackgroundImport:
         self._space: MoveSpace | None = None  # of that survey
         self._surveyed_activity = run.state.activity
         self._activity = run.state.activity
+        self._loss = VolumeLoss()
         self._left: Sequence[FindingGroup] = ()
         self._is_due = trio.Event()
         self._must_check_copy = run.node.restored_copy is not None and not run.state.is_copied
@@ -76,6 +78,9 @@ class BackgroundImport:
         logged = ""
         while not self._has_ended:
             self._activity = await trio.to_thread.run_sync(read_activity, run.originals.paths)
+            if not run.state.is_copied:
+                self._loss = await run.originals.run(run.originals.describe_loss)
+                run.node.is_import_unreadable = self._loss.is_unreadable
             progress = self._describe_progress()
             if run.state.phase is not ImportPhase.RESTING and progress != logged:
                 logged = progress
@@ -153,7 +158,13 @@ class BackgroundImport:
                 "MinIO's files are missing, so imported objects cannot be read: restore them, or give them up with "
                 f"{_REMOVAL}"
             )
-        elif not self._activity <= state.activity:
+        elif self._loss.description:
+            warnings.append(
+                f"{self._loss.description}. Nothing rebuilds them, and imported objects cannot be read once more "
+                "drives are gone than MinIO had parity for. Bring the disks back and restart this node, or replace "
+                f"them and at once run {_REMOVAL}"
+            )
+        if not self._activity <= state.activity:
             # Once the move has begun, a start no longer checks the volumes.
             is_moving = state.phase >= ImportPhase.MOVING
             remedy = (
@@ -260,7 +271,7 @@ class BackgroundImport:
             case ImportPhase.RESTING:
                 return (
                     "the data of the imported objects is only in MinIO's files, where it is neither scrubbed nor "
-                    "repaired, and where the store's code and failure tolerance do not apply: do not delete them. "
+                    "repaired, so the store counts on no redundancy: do not delete them. "
                     f"{_REMOVAL} moves it, and gives up the way back"
                 )
             case _:

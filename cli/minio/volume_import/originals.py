@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import trio
 
@@ -16,12 +16,21 @@ from cli.minio.volume_reader.files import KeyRange
 from cli.minio.volume_reader.gaps import GapError, may_pass
 from cli.minio.volume_reader.opening import open_volume
 from cluster.base.errors import ConfigError, NotImportedError, UnavailableError
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from ext.minio.launch.volumes import has_minio_files
 
 _T = TypeVar("_T")
 BATCH_VERSIONS = 128
 _READ_THREADS = 16
 _WALK_THREADS = 4
 _READ_SECONDS = 60.0  # for one key or one block; a disk that takes longer hangs
+
+
+class VolumeLoss(NamedTuple):
+    """The drives of MinIO's that are gone. The description is empty if there are none."""
+
+    description: str = ""
+    is_unreadable: bool = False  # too few are left, whatever parity the objects have
 
 
 class Originals:
@@ -54,6 +63,24 @@ class Originals:
         except ConfigError:
             return []
         return [drive for drive in present if drive not in self.volume.drives]
+
+    def describe_loss(self) -> VolumeLoss:
+        """Returns what has become of MinIO's drives. It blocks."""
+        try:
+            volume = self.volume
+        except UnavailableError as error:
+            return VolumeLoss(f"MinIO's files cannot be read ({error})", is_unreadable=True)
+        has_files = call_for_directories(has_minio_files, volume.drives)
+        present = [drive for drive in volume.drives if has_files.get(drive)]
+        total = sum(erasure_set.size for erasure_set in volume.sets)
+        if len(present) == total:
+            return VolumeLoss()
+        return VolumeLoss(
+            f"MinIO's files are missing on {total - len(present)} of its {total} drives",
+            is_unreadable=not all(
+                erasure_set.is_half_among(present) for erasure_set in volume.sets
+            ),
+        )
 
     async def find(self, bucket: str, key: str) -> VolumeKey:
         """Reads the metadata of one key."""

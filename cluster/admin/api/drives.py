@@ -148,6 +148,7 @@ class ReplacementPlan(AdminResponse, frozen=True):
     renews_index: bool  # the directory is that of the old drive, and keeps its shard files
     tolerates_drives: int  # further losses until the rebuild ends; -1 if some writes fail
     tolerates_drives_then: int  # further losses after it
+    warning: str = ""  # what the new drive does not get
 
 
 class ReplacementRefusal(AdminResponse, frozen=True):

@@ -28,6 +28,11 @@ from cluster.topology.changes.checked import as_checked, rechecking
 from cluster.topology.changes.drive_list import set_drive_state
 from cluster.topology.changes.members import require_imported
 
+_NOT_REBUILT = (
+    "some objects are only in MinIO's files, which are not rebuilt, so they do not regain their redundancy. Run "
+    "`storectl node remove-minio-files` right after the replacement"
+)
+
 
 async def _find(node: Node, name: str) -> KnownDrive:
     return find_known_drive(await known_drives(node), name, node.core.me)
@@ -112,6 +117,7 @@ async def _plan_one(
             renews_index=planned.renews_index,
             tolerates_drives=planned.tolerates,
             tolerates_drives_then=planned.tolerates_then,
+            warning=_NOT_REBUILT if node.layout.import_stage else "",
         )
     ]
 

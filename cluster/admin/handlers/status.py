@@ -55,7 +55,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
     drives = describe_drives(node, layout, statuses)
     health = _describe_health(node, layout, statuses)
     remaining = remaining_tolerance(
-        layout, statuses, can_read=node.waits is None, can_write=health.can_write
+        layout, statuses, can_read=_can_read(node), can_write=health.can_write
     )
     (lost, is_complete), queues, tiers, moves = await _read_registers(node, statuses, remaining)
     if remaining.read_drives is None and any(drive.lost_ranges for drive in statuses):
@@ -94,6 +94,10 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         has_parity=has_parity(layout),
     )
     return with_unreadable(status, lost, name_absent_drives(node.core))
+
+
+def _can_read(node: Node) -> bool:
+    return node.waits is None and not (node.layout.import_stage and node.is_import_unreadable)
 
 
 def _sum_missing_shards(layout: Layout, statuses: Sequence[DriveStatus]) -> int | None:
@@ -156,7 +160,7 @@ def _describe_health(node: Node, layout: Layout, drives: Sequence[DriveStatus]) 
     members = {ref.drive for ref in layout.holders}
     refusal, is_full = _find_refusal(node, partitions)
     tolerance = remaining_tolerance(
-        layout, drives, objects_only=True, can_read=node.waits is None, can_write=not refusal
+        layout, drives, objects_only=True, can_read=_can_read(node), can_write=not refusal
     )
     # One object may use all the free space of a shared file system. In the long run, its drives divide that space.
     with_whole_space = {drive.drive: drive for drive in drives}

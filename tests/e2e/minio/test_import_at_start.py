@@ -295,3 +295,27 @@ def test_a_gap_in_a_bucket_without_versioning_keeps_its_tags_when_it_is_filled(t
         assert s3.get_object_tagging(**where)["TagSet"] == tags
         versions = s3.list_object_versions(Bucket="gaps", Prefix="compressed.txt")["Versions"]
         assert [version["VersionId"] for version in versions] == ["null"]
+
+
+@pytest.mark.long
+def test_the_status_counts_on_no_parity_for_data_that_is_only_in_the_files_of_minio(tmp_path):
+    server = server_on("erasure", tmp_path)
+
+    def tolerated():
+        status = json.loads(server.storectl("cluster", "status", "--json").stdout)
+        return status["tolerates"]["read_drives"]
+
+    server.pause_before_import()
+    with server.serving():
+        pass
+    shutil.rmtree(server.drives[-1])
+    server.drives[-1].mkdir()
+    with server.serving():
+        assert tolerated() == 0
+        block_until(lambda: "MinIO's files are missing on 1 of" in server.warnings())
+        plan = server.storectl("drive", "replace", str(server.drives[-1]), "--yes", "--no-wait")
+        assert "remove-minio-files" in plan.stdout + plan.stderr
+    for drive in server.drives[:3]:
+        shutil.rmtree(drive / ".minio.sys")
+    with server.serving():
+        block_until(lambda: tolerated() == -1)
