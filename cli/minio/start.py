@@ -63,7 +63,8 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
         prints_api_line=True,
         s3_sockets=s3_sockets,
     )
-    if plain.directories != volumes:
+    # An empty disk in the place of a lost volume does not show that the store was imported.
+    if plain.directories != volumes or are_given_up():
         # The usual reserve is a tenth of a small volume, which may be all that MinIO has left free.
         os.environ.setdefault("STORECTL_DRIVE_MIN_FREE_MIB", str(_IMPORTED_RESERVE_MIB))
         if may_have_files(volumes) or are_given_up():

@@ -19,6 +19,7 @@ from s3.objects.imports import IMPORTED_TIME
 from tests.support.e2e.moves import mounted
 from tests.support.migrate.stores import connect, migrate
 from tests.support.minio.importing import (
+    ImportingServer,
     advised_variable,
     clone_key,
     date_last_use,
@@ -319,3 +320,32 @@ def test_the_status_counts_on_no_parity_for_data_that_is_only_in_the_files_of_mi
         shutil.rmtree(drive / ".minio.sys")
     with server.serving():
         block_until(lambda: tolerated() == -1)
+
+
+@pytest.mark.long
+def test_the_files_can_be_given_up_if_the_command_names_only_their_empty_volume(tmp_path):
+    server = server_on("single", tmp_path)
+    (volume,) = server.drives
+    with server.serving_without_minio():
+        for name in "second", "third":
+            (tmp_path / name).mkdir()
+            server.storectl("drive", "add", str(tmp_path / name), "--yes", "--force")
+        server.storectl("layout", "code", "2+1", "--yes", "--force").check_returncode()
+        server.storectl("heal", "pause").check_returncode()
+    with server.serving():
+        server.ask("PUT", "/plain/own", b"own")
+    server.storectl("node", "move-state", str(tmp_path / "state")).check_returncode()
+    shutil.rmtree(volume)
+    volume.mkdir()
+    state = {"STORECTL_NODE_STATE": str(tmp_path / "state")}
+    with server.serving(**state, **advised_variable(server.refusal(**state))):
+        assert server.ask("GET", "/plain/own") == (200, b"own")
+
+
+@pytest.mark.long
+def test_a_new_store_imports_nothing_if_files_that_it_never_had_are_given_up(tmp_path):
+    server = ImportingServer([tmp_path / "data"])
+    with server.serving(STORECTL_IMPORT_IGNORED_CHANGES="unreadable"):
+        pass
+    with server.serving():
+        assert "MinIO" not in server.warnings()

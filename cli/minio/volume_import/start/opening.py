@@ -6,7 +6,12 @@ from functools import partial
 import trio
 from msgspec.structs import replace
 
-from cli.minio.volume_import.activity import LOST_VOLUME, read_activity, require_stopped
+from cli.minio.volume_import.activity import (
+    LOST_VOLUME,
+    are_given_up,
+    read_activity,
+    require_stopped,
+)
 from cli.minio.volume_import.changes import find_changes, note_replaced_keys
 from cli.minio.volume_import.events import MinioImportProgress
 from cli.minio.volume_import.record_file import ImportRecord, lineage_of, read_import_record
@@ -40,6 +45,7 @@ async def _load_state(run: ImportRun, activity: frozenset[int]) -> None:
         read_import_record, run.originals.paths, lineage_of(layout)
     )
     is_complete = record is not None and record.is_complete
+    has_source = bool(activity) or not are_given_up()
     if layout.import_stage or not is_complete:
         run.state = await import_document(node.registers).read()
     if run.state.phase is ImportPhase.ENDED:
@@ -50,14 +56,19 @@ async def _load_state(run: ImportRun, activity: frozenset[int]) -> None:
     elif record is not None and not is_complete:
         run.state = replace(run.state, phase=ImportPhase.PREPARING)
         return
-    elif record is None and len(layout.nodes) == 1 and not await node.store.list_buckets(limit=1):
-        return  # the store is new, so the import can begin
+    elif record is None and has_source and await _is_new_store(run):
+        return  # the import can begin
     if record is None or not is_complete:  # the store has had clients, but not from these files
         record = ImportRecord(cluster=layout.cluster.hex(), fingerprint="", is_complete=True)
     run.record = record
     run.state = record.as_state(is_copied=not layout.import_stage)
     if not activity and run.state.is_copied:
         run.state = replace(run.state, phase=ImportPhase.ENDED)
+
+
+async def _is_new_store(run: ImportRun) -> bool:
+    node = run.node
+    return len(node.layout.nodes) == 1 and not await node.store.list_buckets(limit=1)
 
 
 def _hold_clients(run: ImportRun, step: str) -> None:
