@@ -116,7 +116,9 @@ def test_files_that_were_deleted_by_hand_can_be_given_up(tmp_path):
         server.ask("PUT", "/files/own", b"own")
     for name in ".minio.sys", "files":
         shutil.rmtree(tmp_path / "data" / name)
-    with server.serving(**advised_variable(server.refusal())):
+    refusal = server.refusal()
+    assert "rename" not in refusal
+    with server.serving(**advised_variable(refusal)):
         assert "--accept-missing=3" in server.remove_minio("--yes", "--accept-loss").stderr
         server.remove_minio("--yes", "--accept-loss", "--accept-missing=3").check_returncode()
     with server.serving():
@@ -226,6 +228,8 @@ def test_the_files_of_an_absent_disk_are_not_left_behind_unnoticed(tmp_path):
         (last / ".minio.sys").mkdir()  # as on a disk that returns after its replacement
         repeated = server.remove_minio("--yes")
         assert (repeated.returncode, str(last) in repeated.stderr) == (1, True)
+    refusal = server.refusal()
+    assert ("needs none of" in refusal, "rename" in refusal) == (True, False)
 
 
 def test_data_that_has_lost_its_metadata_is_not_removed(tmp_path):

@@ -85,7 +85,7 @@ async def _check_for_changes(run: ImportRun, activity: frozenset[int], ignored: 
     try:
         await originals.run(lambda: originals.volume)
     except UnavailableError as error:
-        raise ConfigError(f"{error} {_describe_changes(run, LOST_VOLUME)}") from error
+        raise ConfigError(f"{error} {_describe_lost_volume(run)}") from error
     changes = await find_changes(run)
     await originals.run(partial(require_stopped, originals.paths, activity))
     if changes is None:
@@ -98,6 +98,17 @@ async def _check_for_changes(run: ImportRun, activity: frozenset[int], ignored: 
         await run.save(activity=activity, fingerprint=fingerprint, has_ignored_changes=True)
     else:
         raise ConfigError(_describe_changes(run, changes.consent))
+
+
+def _describe_lost_volume(run: ImportRun) -> str:
+    """Returns the way out for volumes that cannot be opened. They can be neither migrated nor imported anew."""
+    effect = "The imported objects cannot be read then."
+    if run.state.is_copied:
+        effect = "The store needs none of these files."
+    return (
+        "Check that all disks are mounted. To serve this store without MinIO's files, set "
+        f"STORECTL_IMPORT_IGNORED_CHANGES={LOST_VOLUME}. {effect}"
+    )
 
 
 def _describe_changes(run: ImportRun, consent: str) -> str:
