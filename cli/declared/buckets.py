@@ -9,7 +9,7 @@ from msgspec import UNSET
 from cli.declared import current
 from cli.declared.bucket_settings import BUCKET_SETTINGS
 from cli.declared.identities import policy_text
-from cli.declared.model import DeclaredBucket
+from cli.declared.model import DeclaredBucket, JsonObject
 from cli.declared.steps import DeclarationPlan, PlanStep, diff, given
 from cli.s3_client import send_s3
 from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
@@ -26,6 +26,8 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
         subject = f"bucket {name}"
         old = existing.get(name)
         new = entry or DeclaredBucket()
+        if new.policy:
+            _check_policy(plan, name, new.policy, exists=old is not None)
         wanted = _wanted_settings(name, new)
         if old is None:
             create = partial(send_s3, plan.state, "PUT", name, account=given(new.account, ""))
@@ -54,6 +56,19 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
         plan.deletions.append(PlanStep("delete", f"bucket {name}", (), delete))
 
 
+def _check_policy(plan: DeclarationPlan, bucket: str, policy: JsonObject, *, exists: bool) -> None:
+    """Raises ConfigError for an invalid policy, unless the bucket has it already.
+
+    An exported policy names removed principals by their ids, and so could not be written again.
+    """
+    try:
+        policy_text(f"bucket {bucket}", policy, of_bucket=bucket)
+    except ConfigError:
+        settings = current.read_settings(plan.state, bucket, ["policy"]) if exists else {}
+        if settings.get("policy") != policy:
+            raise
+
+
 def _change_setting(plan: DeclarationPlan, bucket: str, field: str, old: Any, new: Any) -> PlanStep:
     """Returns the step that writes one setting of a bucket, or removes it if `new` is None."""
     setting = BUCKET_SETTINGS[field]
@@ -69,8 +84,6 @@ def _wanted_settings(name: str, bucket: DeclaredBucket) -> dict[str, Any]:
         if bucket.versioning == "suspended":
             raise ConfigError(f"bucket {name}: object_lock needs versioning to be enabled")
         values["versioning"] = "enabled"
-    if bucket.policy:
-        policy_text(f"bucket {name}", bucket.policy, of_bucket=name)
     wanted = {}
     field = "name"
     try:

@@ -114,7 +114,9 @@ class DeclarationPlan:
             size, objects = (parse_size(str(new.bytes)), new.objects) if new else (0, 0)
         except ValueError as error:
             raise ConfigError(f"{subject}: {error}") from error
-        wanted = DeclaredQuota(bytes=size, objects=objects) if size or objects else None
+        if new and not (size or objects):
+            raise ConfigError(f"{subject}: a quota needs a limit above 0, and `null` removes it")
+        wanted = DeclaredQuota(bytes=size, objects=objects) if new else None
         if wanted != (old or None):
             self.add("change", subject, make_request(size, objects), *diff("quota", old, wanted))
 

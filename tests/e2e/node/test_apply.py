@@ -269,11 +269,29 @@ def test_an_invalid_file_changes_nothing(node):
         "users: {ann: {groups: [first, absent]}}": "user ann: there is no group absent",
         "policies: {p: {Statement: []}}": "policy p: the policy is invalid",
         "buckets: {bkt: {quota: {bytes: much}}}": "is not a size",
+        "buckets: {bkt: {quota: {bytes: 0}}}": "a quota needs a limit above 0",
         "buckets: {bkt: {object_lock: {days: 1}}}": "bucket bkt: object_lock",
         "buckets: {bkt: {lifecycle: [{Status: Enabled, Transitions: [{Days: 1}]}]}}": "Transition",
     }.items():
         assert message in apply(node, f"groups: {{first: }}\n{text}", status=3)
     assert not any(export(node).values())
+
+
+def test_an_exported_policy_that_names_a_removed_user_can_be_applied_unchanged(node):
+    statement = {
+        "Effect": "Allow",
+        "Principal": {"AWS": "arn:aws:iam::tenant:user/ann"},
+        "Action": "s3:GetObject",
+        "Resource": "arn:aws:s3:::bkt/*",
+    }
+    buckets = {"bkt": {"policy": {"Version": "2012-10-17", "Statement": [statement]}}}
+    users = {"ann": {"account": "tenant"}}
+    apply(node, {"accounts": {"tenant": None}, "users": users, "buckets": buckets})
+    assert apply(node, {"users": {}}, "--prune", "--yes") == ["delete user ann"]
+    exported = export(node)
+    assert apply(node, exported) == []
+    exported["buckets"]["bkt"]["policy"]["Statement"][0]["Action"] = "s3:PutObject"
+    assert "is neither a user" in apply(node, exported, status=3)
 
 
 def test_an_expired_key_does_not_keep_the_rest_from_being_applied(node):
