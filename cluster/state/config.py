@@ -271,7 +271,8 @@ class Config:
     grpc_max_calls: int = _setting(
         "grpc.max_calls",
         128,
-        "The maximum number of open gRPC calls with a token. Each takes a thread and up to 5 MiB.",
+        "The maximum number of open gRPC calls with a token. Each takes a thread and up to 5 MiB. A node accepts "
+        "fewer if its memory limit requires that.",
         least=1,
         most=4096,
     )

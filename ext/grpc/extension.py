@@ -7,9 +7,11 @@ from importlib.util import find_spec
 import attrs
 import trio
 
+from cluster.base.capacity import memory_bytes
 from cluster.base.errors import ConfigError
 from cluster.base.extras import advise_extra
 from ext.api import Extension
+from ext.grpc.limits import fit_grpc_limits
 from ext.grpc.status import grpc_status_operation
 from ext.site import ListenerSite
 
@@ -23,11 +25,13 @@ class _Listener:
     ) -> None:
         if not site.config().grpc_listen:
             raise ConfigError("the extension 'grpc' needs an address: set grpc.listen")
+        memory = await trio.to_thread.run_sync(memory_bytes)
+        limits = fit_grpc_limits(site.config().grpc_max_calls, memory)
         # The library would write lines of its own format into the log, one for each failed handshake.
         os.environ.setdefault("GRPC_VERBOSITY", "NONE")
         # The library does not survive a fork, so it is loaded only now, and without blocking the event loop.
         module = await trio.to_thread.run_sync(importlib.import_module, "ext.grpc.server")
-        server = module.GrpcServer(site)
+        server = module.GrpcServer(site, limits)
         self.url = server.url
         async with server.serving():
             task_status.started()

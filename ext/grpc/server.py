@@ -16,10 +16,11 @@ from cluster.base.supervision import run_isolated
 from cluster.state.config import Config
 from ext.grpc.calls import CallStatus, GrpcCall
 from ext.grpc.exchange import GrpcExchange, decode_message, status_of_error
+from ext.grpc.limits import WINDOW_BYTES, GrpcLimits
 from ext.grpc.meters import GRPC_CALLS, GRPC_CALLS_IN_FLIGHT
 from ext.grpc.objects import OBJECT_METHODS
 from ext.grpc.schema import OBJECTS_SERVICE, PROTO
-from ext.grpc.standard import MAX_ANONYMOUS_CALLS, StandardServices
+from ext.grpc.standard import StandardServices
 from ext.identity.authenticator import Authenticator
 from ext.site import ListenerSite
 from s3.authorization.reauthorization import identify_again
@@ -30,8 +31,7 @@ from s3.http.guard import MAX_HEAD_BYTES, HeadError
 from s3.protocol.messages import BodyError, RequestHead
 
 _MAX_MESSAGE_BYTES = (1 << 20) + (64 << 10)  # the data of a Put, and its header
-_WINDOW_BYTES = 1 << 20  # that a client may send ahead on one stream
-_MAX_CONNECTIONS = 1024
+_READ_BYTES = 64 << 10  # the buffer for reading from one connection
 _SPARE_THREADS = 32  # for calls whose token is being checked, or that are being refused
 _HOW_TO_AUTHENTICATE = (
     "Send the metadata `authorization: Bearer TOKEN` with a valid token or session. "
@@ -40,9 +40,11 @@ _HOW_TO_AUTHENTICATE = (
 
 
 class GrpcListening(msgspec.Struct, frozen=True):
-    """Event: the gRPC listener accepts calls."""
+    """Event: the gRPC listener accepts calls, up to the numbers that fit the memory limit."""
 
     url: str
+    calls: int
+    connections: int
 
 
 class GrpcListenerUnencrypted(msgspec.Struct, frozen=True):
@@ -54,19 +56,19 @@ class GrpcListenerUnencrypted(msgspec.Struct, frozen=True):
 class GrpcServer:
     """The listener of a storage process. Creating it opens the port, and raises OSError if that fails."""
 
-    def __init__(self, site: ListenerSite) -> None:
+    def __init__(self, site: ListenerSite, limits: GrpcLimits) -> None:
         config = site.config()
         self._site = site
-        self._max_calls = config.grpc_max_calls
+        self._limits = limits
         self._open_calls = 0
         self._authenticator = Authenticator(site.port.core)
-        self._standard = StandardServices(site)
+        self._standard = StandardServices(site, limits.anonymous_calls)
         self._token = trio.lowlevel.current_trio_token()
         self._nursery: trio.Nursery | None = None  # while calls are accepted
-        threads = self._max_calls + MAX_ANONYMOUS_CALLS + _SPARE_THREADS
+        threads = limits.calls + limits.anonymous_calls + _SPARE_THREADS
         self._threads = ThreadPoolExecutor(threads, thread_name_prefix="grpc")
         self._server = grpc.server(
-            self._threads, options=_options(config), maximum_concurrent_rpcs=threads
+            self._threads, options=_options(config, limits), maximum_concurrent_rpcs=threads
         )
         paths = [
             f"/{OBJECTS_SERVICE.full_name}/{method.name}" for method in OBJECTS_SERVICE.methods
@@ -88,7 +90,9 @@ class GrpcServer:
         try:
             async with trio.open_nursery() as self._nursery:
                 self._server.start()
-                site.port.emit(GrpcListening(self.url))
+                site.port.emit(
+                    GrpcListening(self.url, self._limits.calls, self._limits.connections)
+                )
                 yield
                 has_stopped = self._server.stop(site.limits().stop_seconds)
                 await trio.to_thread.run_sync(has_stopped.wait, abandon_on_cancel=True)
@@ -163,8 +167,11 @@ class GrpcServer:
 
     async def _answer_objects(self, name: str, call: GrpcCall) -> CallStatus:
         exchange = await self._authenticate(call)
-        if self._open_calls >= self._max_calls:
-            message = f"This node serves {self._max_calls} calls already (grpc.max_calls)."
+        if self._open_calls >= self._limits.calls:
+            message = (
+                f"This node serves {self._limits.calls} calls already, which is all that grpc.max_calls and its "
+                "memory limit allow."
+            )
             return CallStatus(StatusCode.RESOURCE_EXHAUSTED, message)
         self._count_open(1)
         try:
@@ -217,12 +224,14 @@ class GrpcServer:
         )
 
 
-def _options(config: Config) -> list[tuple[str, int]]:
+def _options(config: Config, limits: GrpcLimits) -> list[tuple[str, int]]:
     """Returns the channel arguments, which grpc/impl/channel_arg_names.h describes."""
     return [
         ("grpc.so_reuseport", 0),  # a second node must not share the port unnoticed
-        ("grpc.max_allowed_incoming_connections", _MAX_CONNECTIONS),
-        ("grpc.max_concurrent_streams", config.grpc_max_calls),
+        ("grpc.max_allowed_incoming_connections", limits.connections),
+        ("grpc.max_concurrent_streams", limits.streams),
+        # Without it, the library refuses a call that replaces one which has ended, but is not freed yet.
+        ("grpc.http2.max_deallocating_streams", limits.streams),
         ("grpc.server_handshake_timeout_ms", _milliseconds(config.head_seconds)),
         ("grpc.max_connection_idle_ms", _milliseconds(config.idle_seconds)),
         ("grpc.keepalive_time_ms", _milliseconds(config.idle_seconds)),
@@ -230,7 +239,8 @@ def _options(config: Config) -> list[tuple[str, int]]:
         ("grpc.max_receive_message_length", _MAX_MESSAGE_BYTES),
         # A fixed window, because the library would otherwise let it grow with the speed of the network.
         ("grpc.http2.bdp_probe", 0),
-        ("grpc.http2.lookahead_bytes", _WINDOW_BYTES),
+        ("grpc.http2.lookahead_bytes", WINDOW_BYTES),
+        ("grpc.experimental.tcp_max_read_buffer_size", _READ_BYTES),
         ("grpc.compression_enabled_algorithms_bitset", 1),  # none
     ]
 

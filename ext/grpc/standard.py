@@ -15,9 +15,9 @@ from ext.grpc.calls import CallStatus, GrpcCall
 from ext.grpc.exchange import decode_message
 from ext.grpc.schema import OBJECTS_SERVICE
 from ext.site import ListenerSite
+from s3.errors import S3Error
 
-MAX_ANONYMOUS_CALLS = 64
-_MAX_HEALTH_WATCHES = MAX_ANONYMOUS_CALLS // 2
+_MAX_REQUEST_BYTES = 4096  # a request has only names, and reflection repeats it in the response
 _HEALTH = "grpc.health.v1.Health"
 _POLL_SECONDS = 0.5
 
@@ -25,10 +25,11 @@ _POLL_SECONDS = 0.5
 class StandardServices:
     """The methods of both services. They raise S3Error for a bad request, and BodyError if the client has left."""
 
-    def __init__(self, site: ListenerSite) -> None:
+    def __init__(self, site: ListenerSite, max_calls: int) -> None:
         self._site = site
+        self._max_calls = max_calls
         self._calls: dict[GrpcCall, None] = {}  # oldest first
-        self._watches = trio.CapacityLimiter(_MAX_HEALTH_WATCHES)
+        self._watches = trio.CapacityLimiter(max_calls // 2)
         self._reflection = reflection.ReflectionServicer(
             [OBJECTS_SERVICE.full_name, _HEALTH, reflection.SERVICE_NAME]
         )
@@ -42,7 +43,7 @@ class StandardServices:
 
     async def answer(self, path: str, call: GrpcCall) -> CallStatus:
         """Runs a method. If too many are open, the oldest is cancelled, so idle ones cannot block a health check."""
-        if len(self._calls) >= MAX_ANONYMOUS_CALLS:
+        if len(self._calls) >= self._max_calls:
             oldest = next(iter(self._calls))
             del self._calls[oldest]
             oldest.cancel()
@@ -56,8 +57,14 @@ class StandardServices:
     def _seconds(self) -> float:
         return self._site.limits().head_seconds
 
+    async def _receive(self, call: GrpcCall) -> bytes | None:
+        data = await call.receive(self._seconds)
+        if data is not None and len(data) > _MAX_REQUEST_BYTES:
+            raise S3Error("InvalidRequest", f"The request exceeds {_MAX_REQUEST_BYTES} bytes.")
+        return data
+
     async def _check_health(self, call: GrpcCall) -> CallStatus:
-        request = decode_message(HealthCheckRequest, await call.receive(self._seconds))
+        request = decode_message(HealthCheckRequest, await self._receive(call))
         health = await self._health_of(request.service)
         if health.status == HealthCheckResponse.SERVICE_UNKNOWN:
             return CallStatus(StatusCode.NOT_FOUND, "There is no such service.")
@@ -65,7 +72,7 @@ class StandardServices:
         return CallStatus()
 
     async def _watch_health(self, call: GrpcCall) -> CallStatus:
-        request = decode_message(HealthCheckRequest, await call.receive(self._seconds))
+        request = decode_message(HealthCheckRequest, await self._receive(call))
         if not self._watches.available_tokens:
             return CallStatus(StatusCode.RESOURCE_EXHAUSTED, "Too many clients watch the health.")
         async with self._watches:
@@ -90,7 +97,7 @@ class StandardServices:
         return HealthCheckResponse(status="SERVING" if is_ready else "NOT_SERVING")
 
     async def _reflect(self, call: GrpcCall) -> CallStatus:
-        while (data := await call.receive(self._seconds)) is not None:
+        while (data := await self._receive(call)) is not None:
             request = decode_message(ServerReflectionRequest, data)
             for response in self._reflection.ServerReflectionInfo([request], None):
                 await call.send(response.SerializeToString(), self._seconds)

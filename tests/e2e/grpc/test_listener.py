@@ -14,7 +14,9 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
 )
 
 from cli import exits
-from ext.grpc.standard import MAX_ANONYMOUS_CALLS
+from cluster.base.capacity import memory_bytes
+from cluster.state.config import Config
+from ext.grpc.limits import fit_grpc_limits
 from tests.e2e.grpc.schema import DESCRIPTOR, run_protoc
 from tests.support.certificates import make_files
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
@@ -31,6 +33,8 @@ from tests.support.metrics.scraping import ADMIN_LISTENER, Scraper
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
+LIMITS = fit_grpc_limits(Config().grpc_max_calls, memory_bytes())
+OWN_CONNECTION = ("grpc.use_local_subchannel_pool", 1)
 
 
 @contextlib.contextmanager
@@ -70,7 +74,7 @@ def test_the_compiled_schema_is_current(tmp_path):
 def test_tls_the_standard_services_and_a_graceful_stop(tmp_path):
     def connect():
         credentials = grpc.ssl_channel_credentials((tmp_path / "cert.pem").read_bytes())
-        return grpc.secure_channel(address_of(node), credentials)
+        return grpc.secure_channel(address_of(node), credentials, [OWN_CONNECTION])
 
     make_files(tmp_path)
     files = {"S3_TLS_CERTIFICATE": tmp_path / "cert.pem", "S3_TLS_KEY": tmp_path / "key.pem"}
@@ -84,9 +88,17 @@ def test_tls_the_standard_services_and_a_graceful_stop(tmp_path):
             database = ProtoReflectionDescriptorDatabase(channel)
             for service in database.get_services():
                 assert database.FindFileContainingSymbol(service).service
+            with failing("INVALID_ARGUMENT", "exceeds"):
+                health_of(channel, "x" * 5000)
             path = "/grpc.health.v1.Health/Check"
-            with silent_calls(channel, path, MAX_ANONYMOUS_CALLS + 5) as calls:
-                block_until(lambda: sum(call.done() for call in calls) == 5)
+            with contextlib.ExitStack() as stack:
+                calls = []
+                while len(calls) <= LIMITS.anonymous_calls:
+                    other = stack.enter_context(connect())
+                    calls += stack.enter_context(silent_calls(other, path, LIMITS.streams))
+                block_until(
+                    lambda: sum(not call.done() for call in calls) == LIMITS.anonymous_calls
+                )
                 assert health_of(channel) == "SERVING"
 
         make_files(tmp_path, "renewed")
@@ -123,7 +135,7 @@ def test_slow_callers_are_cancelled_and_cannot_delay_a_stop(tmp_path):
     with started(tmp_path, **short, **admin, GRPC_MAX_CALLS=3) as node:
         address, token = address_of(node), new_token(node).token
         host, port = address.split(":")
-        options = [("grpc.use_local_subchannel_pool", 1), ("grpc.http2.bdp_probe", 0)]
+        options = [OWN_CONNECTION, ("grpc.http2.bdp_probe", 0)]
         with (
             grpc.insecure_channel(address, options) as channel,
             grpc.insecure_channel(address, options) as second,
@@ -158,6 +170,44 @@ def test_slow_callers_are_cancelled_and_cannot_delay_a_stop(tmp_path):
             next(stalled)
             assert node.stop() == 0
             assert "Traceback" not in node.log.read_text()
+
+
+def test_calls_beyond_the_streams_of_a_connection_wait_and_are_not_refused(tmp_path):
+    with started(tmp_path) as node, grpc.insecure_channel(address_of(node)) as channel:
+        check = HealthStub(channel).Check
+        calls = [check.future(HealthCheckRequest(), TIMEOUT) for _ in range(20 * LIMITS.streams)]
+        assert {call.code().name for call in calls} == {"OK"}
+
+
+def test_a_message_that_is_too_large_is_refused_before_it_is_buffered(tmp_path):
+    def frame(kind, flags, stream, payload=b""):
+        return len(payload).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4) + payload
+
+    fields = {
+        b":method": b"POST",
+        b":scheme": b"http",
+        b":path": b"/grpc.health.v1.Health/Check",
+        b":authority": b"node",
+        b"content-type": b"application/grpc",
+        b"te": b"trailers",
+    }
+    # RFC 7541, 6.2.2: literal fields without indexing.
+    block = b"".join(
+        bytes([0, len(name), *name, len(value), *value]) for name, value in fields.items()
+    )
+    settings = frame(4, 0, 0)
+    headers = frame(1, 4, 1, block)
+    start_of_a_gibibyte = frame(0, 0, 1, b"\0" + (1 << 30).to_bytes(4) + bytes(1000))
+    with started(tmp_path) as node:
+        host, port = address_of(node).split(":")
+        with socket.create_connection((host, int(port)), TIMEOUT) as caller:
+            caller.sendall(
+                b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + settings + headers + start_of_a_gibibyte
+            )
+            answer = b""
+            while b"grpc-message" not in answer and (data := caller.recv(4096)):
+                answer += data
+    assert b"larger than max" in answer
 
 
 def test_a_node_does_not_start_if_the_port_is_in_use(tmp_path):
