@@ -647,7 +647,10 @@ def explain_opening_error(slot: Slot, error: Exception) -> Slot:
     if isinstance(error, apsw.Error):
         reason = describe_index_error(error, "opened")
     if isinstance(error, IndexUnavailableError):
-        advice = "If the index is lost, `storectl drive replace` makes a new one and keeps the shard files"
+        advice = (
+            "If the index is lost and other drives work, `storectl drive replace` makes a new one and keeps the shard "
+            "files"
+        )
         return replace(slot, state=DriveState.WRONG, reason=f"{error}. {advice}")
     if isinstance(error, IndexVersionError):
         return replace(slot, state=DriveState.WRONG, reason=reason)

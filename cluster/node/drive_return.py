@@ -2,12 +2,14 @@
 
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
+from pathlib import Path
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drives.drive import DriveState
+from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.os_errors import INDEX_UNAVAILABLE
 from cluster.layout.document import Layout
 from cluster.node.initial_layout import read_noted_layouts
@@ -51,10 +53,20 @@ async def wait_for_open_drive(slots: DriveSlots, report: Callable[[str], None]) 
             if slots.by_id is not before:  # a drive has changed meanwhile
                 continue
         causes = _explain_wait([drive for drive in slots.drives if isinstance(drive, AbsentDrive)])
+        if roots:
+            causes += f". {_advise_on_lost_indexes(roots, len(slots.drives))}"
         if causes != reported:
             reported = causes
             report(causes)
         await slots.wait_changed()
+
+
+def _advise_on_lost_indexes(roots: Sequence[Path], drive_count: int) -> str:
+    """Returns the way out for a node without peers, which answers no command while none of its drives is open."""
+    remedy = "and copy the objects out with `storectl salvage`"
+    if drive_count == 1:
+        remedy = f"delete the link {roots[0] / INDEX_FILE}, and start it again, so that the journal rebuilds the index"
+    return f"No other drive works, so if the disk is lost for good, stop the node, {remedy}"
 
 
 def _explain_wait(drives: Sequence[AbsentDrive]) -> str:

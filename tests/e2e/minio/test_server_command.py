@@ -350,3 +350,21 @@ def test_the_operator_decides_on_leading_slashes_and_a_migration_carries_that_ov
         migrate(old, new)
         bodies = [new.ask("GET", path)[1] for path in ("/keeps/a", "/keeps//a", "/drops//a")]
         assert bodies == [b"/keeps/a", b"/keeps//a", b"/drops/a"]
+
+
+@pytest.mark.long
+def test_the_only_drive_gets_advice_that_works_when_its_external_index_is_lost(tmp_path):
+    server = ImportingServer([tmp_path / "data"])
+    (ssd := tmp_path / "ssd").mkdir()
+    with server.serving(STORECTL_NODE_INDEX_DIRECTORIES=str(ssd)):
+        server.ask("PUT", "/photos")
+        server.ask("PUT", "/photos/key", b"data")
+        server.storectl("drive", "move-index", "--yes", "--force").check_returncode()
+    shutil.rmtree(ssd)
+    with server.started() as process:
+        server.wait_for("NodeWaits", process)
+    link = tmp_path / "data/storectl-drive/meta.db"
+    assert f"delete the link {link}," in server.log.read_text()
+    link.unlink()
+    with server.serving():
+        assert server.ask("GET", "/photos/key") == (200, b"data")
