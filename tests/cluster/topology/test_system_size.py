@@ -53,3 +53,9 @@ def test_a_forced_system_set_on_two_machines_becomes_one_that_either_can_read():
         system_forced=True,
     )
     assert find_system_size(forced) == 4
+
+
+def test_the_system_set_of_one_drive_follows_its_store_to_a_mirror():
+    two_drives = with_drives_on(make_layout(1, 1, 1, 0), 1)
+    assert find_system_size(two_drives) is None
+    assert find_system_size(replace(two_drives, m=1)) == 2
