@@ -9,6 +9,7 @@ import logging
 import ssl
 from typing import Final
 
+from aioquic.quic import connection as aioquic_connection
 from aioquic.quic.configuration import QuicConfiguration
 from aioquic.quic.connection import QuicConnection
 from aioquic.quic.events import HandshakeCompleted, QuicEvent
@@ -23,6 +24,9 @@ _WINDOW_BYTES: Final = 256 << 10  # may grow sixteenfold, and must still fit the
 
 # Without a handler, Python prints aioquic's warning about each failed handshake into the node's log, in another format.
 logging.getLogger("quic").addHandler(logging.NullHandler())
+# aioquic fills the gap before a piece of a handshake, so one datagram of a stranger would take 512 KiB. Our handshakes
+# have a few KiB, and RFC 9000, section 7.5, asks for at least four.
+aioquic_connection.MAX_PENDING_CRYPTO = 16 << 10
 
 
 class MutualTlsConnection(QuicConnection):

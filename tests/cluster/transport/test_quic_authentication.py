@@ -2,7 +2,9 @@
 
 import pytest
 from aioquic import tls
+from aioquic.buffer import encode_uint_var
 from aioquic.quic.connection import QuicConnection
+from aioquic.quic.crypto import CryptoPair
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from cluster.base.errors import ConfigError
@@ -31,6 +33,21 @@ async def test_a_client_that_proves_no_identity_is_refused(changes, reason):
         found = await intrude(*place(cluster, TWO), issue(cluster.authority, ONE), **changes)
     assert reason in found
     assert "greeting" not in found
+
+
+@pytest.mark.parametrize(("offset", "is_closed"), [(8_000, False), (100_000, True)])
+def test_a_stranger_cannot_make_a_handshake_buffer_a_large_gap(offset, is_closed):
+    """The packet is an Initial with one CRYPTO frame of one byte (RFC 9000, sections 17.2.2 and 19.6)."""
+    destination, number, tag_bytes = bytes(8), bytes(4), 16
+    payload = (b"\x06" + encode_uint_var(offset) + b"\x01x").ljust(1200, b"\0")
+    length = encode_uint_var(len(number) + len(payload) + tag_bytes)
+    header = b"\xc3\0\0\0\x01\x08" + destination + b"\0\0" + length + number
+    keys = CryptoPair()
+    keys.setup_initial(destination, is_client=True, version=1)
+
+    server = MutualTlsConnection(issue(Cluster().authority, ONE), 1200, destination)
+    server.receive_datagram(keys.encrypt_packet(header, payload, 0), ("192.0.2.1", 1), now=0)
+    assert server.is_closing() is is_closed
 
 
 @pytest.mark.parametrize(
