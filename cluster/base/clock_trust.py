@@ -199,19 +199,23 @@ def find_shared_jump_ms(clock: ClockReading, others: Collection[ClockReading], n
     return min(sizes_ms, default=0)
 
 
-def judge_clock(clock: ClockReading, heard: Collection[ClockReading], now_ms: int) -> ClockVerdict:
+def judge_clock(
+    clock: ClockReading, heard: Collection[ClockReading], nodes: int, now_ms: int
+) -> ClockVerdict:
     """Returns the verdict on a clock. Its `doubt` is the end of the sentence "The clock ...".
 
     `heard` holds the readings of all known clocks, including this one. `now_ms` is steady time.
 
-    A clock is doubted if at least half of all clocks disagree with it, if it has not been set, or if it has jumped.
+    A clock is doubted if it has not been set, if it has jumped, or if another one disagrees with it and those that
+    agree are no majority of the cluster's `nodes`, reachable or not.
     """
     differences = sorted(
         clock.offset_ms - other.offset_ms for other in heard if not clock.agrees_with(other)
     )
-    if 2 * len(differences) >= len(heard):
+    agreeing = len(heard) - len(differences)
+    if differences and 2 * agreeing <= nodes:
         ahead_ms = differences[len(differences) // 2]  # the median
-        others = "another node's" if len(differences) == 1 else "those of most nodes"
+        others = "another node's" if len(differences) == 1 else "those of other nodes"
         direction = "ahead of" if ahead_ms > 0 else "behind"
         doubt = (
             f"is {_format_duration(ahead_ms)} {direction} {others}. Synchronize the clocks by NTP"

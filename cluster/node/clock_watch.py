@@ -133,15 +133,18 @@ class ClockWatch:
         peers = self._read_peers()
         self._share_doubt(peers)
         own = self.own()
-        verdict = judge_clock(own, [own, *peers.values()], self._runtime.steady_ms())
+        heard = [own, *peers.values()]
+        verdict = judge_clock(own, heard, self._count_members(), self._runtime.steady_ms())
         return explain_doubt(self._layout(), self._me, verdict)
 
     def problems(self) -> Mapping[NodeId, str]:
         """Returns the doubt about each node whose clock is known to be untrustworthy."""
         clocks = {self._me: self.own()} | self._read_peers()
         now_ms = self._runtime.steady_ms()
+        members = self._count_members()
         verdicts = {
-            node: judge_clock(clock, clocks.values(), now_ms) for node, clock in clocks.items()
+            node: judge_clock(clock, clocks.values(), members, now_ms)
+            for node, clock in clocks.items()
         }
         return {
             node: explain_doubt(self._layout(), node, verdict).doubt
@@ -203,15 +206,18 @@ class ClockWatch:
         self._agreeing = self._agreeing.difference(peers) | agreeing
         if not has_news or own.jumped_ms:
             return
-        if size_ms := find_shared_jump_ms(own, peers.values(), len(self._layout().nodes)):
+        if size_ms := find_shared_jump_ms(own, peers.values(), self._count_members()):
             self._detector.doubt(size_ms, self._runtime.steady_ms())
 
     def _accept_if_confirmed(self) -> None:
         """Accepts a jump of this clock as a correction if a majority has the new time without a jump."""
         own = self.own()
         peers = self._read_peers().values()
-        if own.jumped_ms and has_steady_majority(own, peers, len(self._layout().nodes)):
+        if own.jumped_ms and has_steady_majority(own, peers, self._count_members()):
             self._detector.accept(own.offset_ms, self._runtime.steady_ms())
+
+    def _count_members(self) -> int:
+        return len(self._layout().members)
 
     def _read_peers(self) -> dict[NodeId, ClockReading]:
         """Returns the last reading of each peer that answers."""

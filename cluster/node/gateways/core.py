@@ -151,7 +151,7 @@ class GatewayCore(Coordinator):
         if abs(clock.jumped_ms) <= MAX_SKEW_MS:
             return self._state.clock_verdict
         # Only the storage process knows the earlier jumps and the peers, so nothing is concluded until its next report.
-        doubt = judge_clock(clock, [clock], self.runtime.steady_ms()).doubt
+        doubt = judge_clock(clock, [clock], nodes=1, now_ms=self.runtime.steady_ms()).doubt
         return explain_doubt(self.layout, self.me, ClockVerdict(doubt, None, None))
 
     def _is_told(self, peer: NodeId) -> bool:

@@ -53,7 +53,7 @@ def test_clock_jumps_are_detected(steps, jumped_ms):
     [
         (RIGHT, [], ""),
         (RIGHT, [RIGHT, AHEAD], ""),
-        (AHEAD, [RIGHT, RIGHT], "is 2 hours ahead of those of most nodes"),
+        (AHEAD, [RIGHT, RIGHT], "is 2 hours ahead of those of other nodes"),
         (BEHIND, [RIGHT, RIGHT, BEHIND, RIGHT], "is 400 days behind"),
         (RIGHT, [AHEAD], "behind another node's"),
         (JUMPED, [JUMPED, JUMPED], "`storectl node accept-clock`"),
@@ -61,9 +61,16 @@ def test_clock_jumps_are_detected(steps, jumped_ms):
     ],
 )
 def test_clock_problems_are_reported(clock, others, message):
-    problem = judge_clock(clock, [clock, *others], START).doubt
+    problem = judge_clock(clock, [clock, *others], 1 + len(others), START).doubt
     assert message in problem
     assert bool(problem) is bool(message)
+
+
+@pytest.mark.parametrize(
+    ("others", "ahead_ms"), [([AHEAD, RIGHT], None), ([AHEAD, AHEAD, RIGHT], 0)]
+)
+def test_nodes_that_are_down_make_no_majority_of_a_minority(others, ahead_ms):
+    assert judge_clock(AHEAD, [AHEAD, *others], 5, START).ahead_ms == ahead_ms
 
 
 @pytest.mark.parametrize(
@@ -81,7 +88,7 @@ def test_clock_problems_are_reported(clock, others, message):
     ],
 )
 def test_how_far_a_clock_may_be_wrong(clock, others, ahead_ms, behind_ms):
-    verdict = judge_clock(clock, [clock, *others], START)
+    verdict = judge_clock(clock, [clock, *others], 1 + len(others), START)
     assert (verdict.ahead_ms, verdict.behind_ms) == (ahead_ms, behind_ms)
 
 
