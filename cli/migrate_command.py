@@ -158,7 +158,7 @@ def migrate_command(
     minio = run.open_export(iam_export, state) if iam_export else None
     migration = Migration(source=store, target=server, report=report, **options)
     if imported := run.find_import(store, server, buckets):
-        homes = [] if volume is None else [volume.drives[0] / HIDDEN_HOME]
+        homes = [] if volume is None else [drive / HIDDEN_HOME for drive in volume.drives]
         run.run_catch_up(migration, imported, homes, buckets, minio, as_json=as_json)
     if volume is not None and minio is None and not buckets:
         call_node(state, ListPolicies())  # ends the command if the target cannot be administered

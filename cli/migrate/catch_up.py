@@ -5,12 +5,13 @@ migration, a *catch-up*, therefore only fills gaps, and adds each version that M
 
 The end of the command may hide the outcome of a write. So each is noted twice: durably before it can take effect, and
 after it has succeeded. If only the first note exists and the target lacks the version, the operator has to decide.
+Each volume has a copy of these lists, because the loss of an entry would bring back what a client has deleted.
 """
 
 import hashlib
 import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Literal
 
@@ -40,7 +41,7 @@ class ImportedVolume(msgspec.Struct, frozen=True, kw_only=True):
         imported_ms: The wall time of the import.
         buckets: The names of the buckets that were imported, also of those that have been deleted since.
         accepted_gaps: How many identities and settings the import has left out.
-        home: The directory of the store in the first volume, as the node sees it.
+        homes: The directory of the store in each volume, as the node sees it.
     """
 
     deployment_id: str
@@ -48,7 +49,7 @@ class ImportedVolume(msgspec.Struct, frozen=True, kw_only=True):
     imported_ms: int = 0
     buckets: frozenset[str] = frozenset()
     accepted_gaps: int = 0
-    home: str = ""
+    homes: tuple[str, ...] = ()
 
 
 @attrs.define
@@ -62,13 +63,13 @@ class CatchUp:
     volume: ImportedVolume
     may_add: bool
     _added: set[bytes] = attrs.field(factory=set)
-    _file: BinaryIO | None = None
+    _files: Sequence[BinaryIO] = ()
     _doubtful: set[bytes] = attrs.field(
         factory=set
     )  # the writes of earlier runs with unknown outcomes
     _begun: set[bytes] = attrs.field(factory=set)  # those of this run
-    _begun_file: BinaryIO | None = None
-    _begun_path: Path | None = None
+    _begun_files: Sequence[BinaryIO] = ()
+    _begun_paths: Sequence[Path] = ()
 
     def period_ms(self, now: float) -> range:
         """Returns the times of the versions that MinIO has stored since the import. `now` is in seconds since 1970.
@@ -93,9 +94,10 @@ class CatchUp:
         """Returns the finding for an absent version or bucket that an earlier run may have added, or ""."""
         if _digest(bucket, key, version) not in self._doubtful:
             return ""
+        paths = " ".join(map(str, self._begun_paths))
         return (
             "An interrupted run may have added this, and a client may have deleted it since, so it is left out. To add "
-            f"all that is listed here, remove {self._begun_path}, and run the command again."
+            f"all that is listed here, remove {paths}, and run the command again."
         )
 
     @contextmanager
@@ -106,11 +108,12 @@ class CatchUp:
         digest = _digest(bucket, key, version)
 
         async def note_begun() -> None:
-            if self._begun_file is None or digest in self._begun or digest in self._doubtful:
+            if not self._begun_files or digest in self._begun or digest in self._doubtful:
                 return
             self._toggle_begun(digest)
             try:
-                await trio.to_thread.run_sync(os.fsync, self._begun_file.fileno())
+                for file in self._begun_files:
+                    await trio.to_thread.run_sync(os.fsync, file.fileno())
                 await trio.lowlevel.checkpoint_if_cancelled()
             except BaseException:
                 self._toggle_begun(digest)
@@ -137,43 +140,65 @@ class CatchUp:
         self._note(_digest_event("offered", bucket, key, version))
 
     def _note(self, digest: bytes) -> None:
-        if self._file is not None and digest not in self._added:
-            self._file.write(digest)
+        if self._files and digest not in self._added:
+            for file in self._files:
+                file.write(digest)
             self._added.add(digest)
 
     def _toggle_begun(self, digest: bytes) -> None:
-        assert self._begun_file is not None
-        self._begun_file.write(digest)
+        for file in self._begun_files:
+            file.write(digest)
         self._begun ^= {digest}
 
 
 @contextmanager
 def open_catch_up(
-    volume: ImportedVolume, home: Path | None, *, is_dry_run: bool
+    volume: ImportedVolume, homes: Sequence[Path], *, is_dry_run: bool
 ) -> Iterator[CatchUp]:
-    """Reads the lists of additions in `home`, and syncs them in the end. It blocks. Raises OSError."""
-    if home is None:
-        yield CatchUp(volume, may_add=False)
-        return
-    added = set(_read_list(home / ADDED_FILE))
-    begun_path = home / _BEGUN_FILE
-    doubtful: set[bytes] = set()
-    for digest in _read_list(begun_path):
-        if digest not in added:
-            doubtful ^= {digest}
-    catch_up = CatchUp(volume, may_add=True, added=added, doubtful=doubtful, begun_path=begun_path)
+    """Reads the union of the lists of additions in `homes`, and syncs them in the end. It blocks. Raises OSError."""
+    added_paths = [home / ADDED_FILE for home in homes]
+    begun_paths = [home / _BEGUN_FILE for home in homes]
+    added: set[bytes] = set()
+    for path in added_paths:
+        added.update(_read_list(path))
+    begun: set[bytes] = set()
+    for path in begun_paths:
+        begun.update(_read_begun(path))
+    catch_up = CatchUp(
+        volume, may_add=bool(homes), added=added, doubtful=begun - added, begun_paths=begun_paths
+    )
     if is_dry_run:
         yield catch_up
         return
-    with _open_list(home / ADDED_FILE) as file, _open_list(begun_path) as begun_file:
-        yield attrs.evolve(catch_up, file=file, begun_file=begun_file)
+    with ExitStack() as stack:
+        files = [stack.enter_context(_open_list(path)) for path in added_paths]
+        begun_files = [stack.enter_context(_open_list(path)) for path in begun_paths]
+        yield attrs.evolve(catch_up, files=files, begun_files=begun_files)
 
 
-def note_held(home: Path, versions: Sequence[tuple[str, str, ListedVersion]]) -> None:
-    """Records for `CatchUp.was_held` that the target has these buckets and keys. It blocks. Raises OSError."""
-    with _open_list(home / ADDED_FILE) as file:
-        for bucket, key, version in versions:
-            file.write(_digest_event("held", bucket, key, version))
+def note_held(homes: Sequence[str], versions: Sequence[tuple[str, str, ListedVersion]]) -> None:
+    """Records for `CatchUp.was_held` that the target has these buckets and keys. It blocks.
+
+    Raises OSError only if all volumes fail, so that one bad disk does not prevent the start of the node.
+    """
+    errors = []
+    for home in homes:
+        try:
+            with _open_list(Path(home, ADDED_FILE)) as file:
+                for bucket, key, version in versions:
+                    file.write(_digest_event("held", bucket, key, version))
+        except OSError as error:
+            errors.append(error)
+    if len(errors) == len(homes):
+        raise errors[0]
+
+
+def _read_begun(path: Path) -> set[bytes]:
+    """Returns the entries of a list of begun writes that were not withdrawn."""
+    begun: set[bytes] = set()
+    for digest in _read_list(path):
+        begun ^= {digest}
+    return begun
 
 
 def _read_list(path: Path) -> Iterator[bytes]:

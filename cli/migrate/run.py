@@ -88,7 +88,7 @@ def find_import(
         fail(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
-    if imported is not None and not imported.home:
+    if imported is not None and not imported.homes:
         fail(
             f"TARGET has imported this MinIO in place, so its access key needs {FILL_GAP}: use that of the root user",
             exits.FORBIDDEN,
@@ -132,8 +132,8 @@ def run_catch_up(
 ) -> NoReturn:
     """Like `run_migration`, for a target that has imported the source.
 
-    What is added is noted in the home directory of the target. If that is not at the path that the target reports, as
-    happens outside its container, it is looked for at `other_homes`.
+    What is added is noted in the home directories of the target. If none is at the path that the target reports, as
+    happens outside its container, they are looked for at `other_homes`.
     """
     if run.deletes:
         fail(
@@ -147,14 +147,15 @@ def run_catch_up(
             exits.USAGE,
         )
     run.report.add(Finding(is_loss=False, reason=_ONLY_ADDS, subject="identities and settings"))
-    homes = [Path(imported.home), *other_homes]
-    home = next((home for home in homes if home.is_dir()), None)
     try:
-        with open_catch_up(imported, home, is_dry_run=run.is_dry_run) as catch_up:
+        homes = [home for home in map(Path, imported.homes) if home.is_dir()]
+        if not homes:
+            homes = [home for home in other_homes if home.is_dir()]
+        with open_catch_up(imported, homes, is_dry_run=run.is_dry_run) as catch_up:
             run_migration(attrs.evolve(run, catch_up=catch_up), buckets, minio, as_json=as_json)
     except* OSError as errors:
         fail(
-            f"what is added cannot be noted in {home}: {errors.exceptions[0]}. {_RESUME}",
+            f"what is added cannot be noted in each volume of TARGET: {errors.exceptions[0]}. {_RESUME}",
             exits.FAILED,
         )
 

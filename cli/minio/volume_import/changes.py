@@ -1,7 +1,6 @@
 """Finds out whether MinIO has changed its data since the import began. The two histories are never merged."""
 
 from functools import partial
-from pathlib import Path
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -87,7 +86,7 @@ async def note_replaced_keys(run: ImportRun) -> None:
             and await _has_key(run, volume_key)
         ]
         if held:
-            await core.runtime.offload(partial(note_held, Path(imported.home), held))
+            await core.runtime.offload(partial(note_held, imported.homes, held))
 
 
 async def _has_key(run: ImportRun, volume_key: VolumeKey) -> bool:

@@ -95,7 +95,11 @@ def _read_description(volumes: Sequence[Path]) -> ImportedVolume | None:
             return None
 
     stored = next(filter(None, call_for_directories(read, volumes).values()), None)
-    return None if stored is None else replace(stored, home=str(volumes[0] / HIDDEN_HOME))
+    return None if stored is None else replace(stored, homes=_homes_in(volumes))
+
+
+def _homes_in(volumes: Sequence[Path]) -> tuple[str, ...]:
+    return tuple(str(volume / HIDDEN_HOME) for volume in volumes)
 
 
 async def describe_import(
@@ -138,7 +142,7 @@ async def describe_import(
         imported_ms=imported_ms,
         buckets=buckets,
         accepted_gaps=accepted_gaps,
-        home=str(originals.paths[0] / HIDDEN_HOME),
+        homes=_homes_in(originals.paths),
     )
 
 

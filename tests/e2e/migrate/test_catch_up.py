@@ -52,3 +52,17 @@ def test_what_an_interrupted_run_may_have_added_is_added_again_only_on_request(t
         migrate(source, server)
         for path, content in contents.items():
             assert server.ask("GET", path) == (200, content)
+
+
+def test_the_loss_of_the_first_disk_revives_nothing(tmp_path):
+    server = server_on("erasure", tmp_path)
+    source = as_source(server.drives)
+    with server.serving("MinioImported"):
+        for drive in server.drives:
+            (drive / "later").mkdir()
+        migrate(source, server, "later")
+        assert server.ask("DELETE", "/later")[0] == 204
+        for path in server.drives[0].glob(".storectl/*-from-minio"):
+            path.unlink()
+        migrate(source, server, "later")
+        assert server.ask("GET", "/later")[0] == 404
