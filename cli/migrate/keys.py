@@ -101,7 +101,8 @@ async def _reconcile(
     copies: Sequence[ListedVersion],
 ) -> None:
     run = bucket.run
-    may_be_unlisted = run.is_from_minio and not originals and "/" in key
+    # MinIO also leaves out a key whose metadata is damaged. The request for it then fails, which keeps the copy.
+    may_be_unlisted = run.is_from_minio and not originals
     must_ask = run.deletes and may_be_unlisted
     if must_ask and await run.source.serves_unlisted(bucket.name, key, copies):
         bucket.report(_UNLISTED, key)

@@ -1,5 +1,6 @@
 """`storectl migrate` from a real MinIO."""
 
+import os
 import random
 import subprocess
 import time
@@ -105,3 +106,16 @@ def test_the_copy_of_a_key_that_minio_serves_but_does_not_list_is_not_deleted(
         old.delete_object(Bucket="hiding", Key="reports", VersionId=cover.get("VersionId", "null"))
         migrate(minio, node, "--delete")
         assert snapshot(new, "hiding") == snapshot(old, "hiding")
+
+
+def test_the_copy_of_a_key_whose_metadata_is_damaged_in_minio_is_not_deleted(servers, tmp_path):
+    minio, node = servers
+    with closing(connect(minio)) as old, closing(connect(node)) as new:
+        old.create_bucket(Bucket="damaged")
+        old.put_object(Bucket="damaged", Key="key", Body=b"data")
+        migrate(minio, node)
+        os.truncate(tmp_path / "minio/data/damaged/key/xl.meta", 40)
+        report = migrate(minio, node, "--delete", status=1)
+        (loss,) = (group for group in report["findings"] if group["is_loss"])
+        assert [one["key"] for one in loss["examples"]] == ["key"]
+        assert new.get_object(Bucket="damaged", Key="key")["Body"].read() == b"data"
