@@ -106,6 +106,8 @@ async def plan_replacement(
     is_loss_accepted = accept_data_loss or failed.ref.drive in node.layout.given_up
     if renews_index and tolerance_meanwhile < 0 and not is_loss_accepted:
         raise ConfigError(_LAST_INDEX.format(name=failed.name))
+    if not (renews_index or is_loss_accepted):
+        await _check_unfinished(node, failed)
     may_return = tolerance_meanwhile >= 0 and not (renews_index or is_loss_accepted)
     return Replacement(
         old=failed,
@@ -131,6 +133,21 @@ def _check_old(layout: Layout, old: KnownDrive, *, force: bool) -> None:
         )
     if old.status.state is DriveState.MOVING and not force:
         raise ConfigError(f"{old.name} returns by itself when its index has been moved")
+
+
+async def _check_unfinished(node: Node, old: KnownDrive) -> None:
+    """Raises ConfigError for a drive whose own rebuild has not ended, unless no object is shown to need it.
+
+    The layout does not count on such a drive, and would forget it. But it has the shards of recent writes.
+    """
+    held = node.layout.positions_of(old.ref.drive)
+    if all(partition.positions[number].data_complete for partition, number in held):
+        return
+    if not await node.core.stop_gate.can_lose([old.ref.drive]):
+        raise ConfigError(
+            f"data would be lost: objects that were written during the rebuild of {old.name} may need it. Bring it "
+            "and all other drives back. If it is lost for good, use --accept-data-loss"
+        )
 
 
 async def _check_directory(

@@ -371,6 +371,23 @@ def test_old_disks_are_not_taken_back_while_an_object_needs_the_new_ones(nodes, 
 
 
 @pytest.mark.long
+def test_a_new_disk_is_not_replaced_in_turn_while_an_object_needs_it(nodes):
+    first, second, node = nodes
+    replace_drives(first, node)
+    second.kill()
+    block_until(lambda: ask(first, "PUT", "/bucket/late", BODY)[0] == 200)
+    start(second)
+    node.kill()
+    node.drive(2).rename(node.root / "unmounted")
+    node.drive(2).mkdir()
+    first.kill()
+    swap(first, "drive2")
+    start(first, node)
+    refused = node.storectl("drive", "replace", str(node.drive(2)), "--yes", "--no-wait")
+    assert "written during the rebuild" in " ".join(refused.stderr.split())
+
+
+@pytest.mark.long
 def test_a_volume_is_not_filled_while_an_object_needs_the_disk_that_was_there(nodes):
     first, second, node = nodes
     first.storectl("heal", "pause")
