@@ -70,7 +70,7 @@ class S3Operation(Generic[_ParsedT]):
         method: The HTTP method.
         target: What the URL addresses.
         query: The sub-resource, a query parameter that selects the operation. Empty for none.
-        when: Distinguishes it from the operation with the same method, target and sub-resource that has no `when`.
+        when: Distinguishes it from another operation with the same method, target and sub-resource.
         action: The IAM action that the caller needs on the target.
         version_action: The action that is needed instead when the request names a version. Empty if the operation
             takes no version.
@@ -127,6 +127,11 @@ class S3Operation(Generic[_ParsedT]):
 
 def _is_copy(_query: QueryString, headers: Headers) -> bool:
     return b"x-amz-copy-source" in headers
+
+
+def _is_list_parts(query: QueryString, _headers: Headers) -> bool:
+    """Returns False for GetPart, which also names an upload, and is not supported."""
+    return "part" not in query
 
 
 def _is_list_v2(query: QueryString, _headers: Headers) -> bool:
@@ -677,6 +682,7 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
         "GET",
         OBJECT,
         query="uploadId",
+        when=_is_list_parts,
         action="s3:ListMultipartUploadParts",
         run=multipart.list_parts,
     ),

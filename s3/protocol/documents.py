@@ -121,7 +121,12 @@ SCHEMAS: Mapping[str, ElementSchema] = {
             "Priority",
             "Prefix",
             "Status",
-            Filter=_one("Prefix", Tag=_one("Key", "Value"), And=_one("Prefix", Tag=_TAGS)),
+            Filter=_one(
+                "Prefix",
+                Tag=_one("Key", "Value"),
+                And=_one("Prefix", Tag=_TAGS, Not=_UNSUPPORTED),
+                Not=_UNSUPPORTED,
+            ),
             SourceSelectionCriteria=_one(
                 SseKmsEncryptedObjects=_one("Status"), ReplicaModifications=_one("Status")
             ),
@@ -131,7 +136,9 @@ SCHEMAS: Mapping[str, ElementSchema] = {
                 "Bucket",
                 "Account",
                 "StorageClass",
-                EncryptionConfiguration=_one("ReplicaKmsKeyID"),
+                EncryptionConfiguration=_one(
+                    "ReplicaKmsKeyID", UseSourceMultiRegionKey=_UNSUPPORTED
+                ),
                 AccessControlTranslation=_UNSUPPORTED,
                 Metrics=_UNSUPPORTED,
                 ReplicationTime=_UNSUPPORTED,

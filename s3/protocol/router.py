@@ -62,6 +62,7 @@ _UNSUPPORTED = {
     ResourceType.SERVICE: (),
     ResourceType.BUCKET: (
         "abac",
+        "default-storage-class",
         "metadataAnnotationTable",
         "metadataConfiguration",
         "metadataInventoryTable",

@@ -97,6 +97,8 @@ def test_no_operation_of_aws_is_mistaken_for_a_plain_one(name: str) -> None:
         ("DELETE", "/bkt/k", "policy", "NotImplemented"),
         ("DELETE", "/bkt/k", "uploadId=x", "AbortMultipartUpload"),
         ("GET", "/bkt/k", "uploadId=x", "ListParts"),
+        ("GET", "/bkt/k", "part&partNumber=1&uploadId=x", "NotImplemented"),
+        ("GET", "/bkt/k", "part=1", "GetObject"),
         ("GET", "/bkt/k", "torrent", "NotImplemented"),
         ("POST", "/bkt/k", "uploads", "CreateMultipartUpload"),
         ("POST", "/bkt/k", "select&select-type=2", "NotImplemented"),

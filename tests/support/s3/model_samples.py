@@ -36,6 +36,7 @@ REFUSED = {
     "ObjectLockEventHoldDurationDays", "ObjectLockEventHoldDurationYears", "PutObjectLockConfiguration.Token",
     "TargetGrants", "WriteOffsetBytes",
     "AccessControlTranslation", "Metrics", "PutBucketReplication.Token", "ReplicationTime",
+    "Filter.And.Not", "Filter.Not", "UseSourceMultiRegionKey",
 }  # fmt: skip
 # Members for which the default behaviour satisfies every value.
 WITHOUT_EFFECT = {
