@@ -38,7 +38,6 @@ _ANSWERS_BYTES = 16 * MIB
 _ANSWER_BYTES = 1024  # an estimate, without the content of a session
 MAX_UNKNOWN = 32  # limit on concurrent reads for key ids that are probably forged
 _KEY_LIST_SECONDS = 10.0  # how often the ids of all keys are listed during a flood of forged ones
-_RECONNECT_SECONDS = 2.0  # for a node that was paused to reach its peers again
 
 
 @attrs.define(eq=False)
@@ -235,7 +234,7 @@ class AccessKeyLookup:
         except UnavailableError:
             if kept is None or self._is_in_outage:
                 raise
-            await trio.sleep(_RECONNECT_SECONDS)
+            await trio.sleep(self.leases.settings.lease)
             try:
                 found = await self._read_record(name, kept)
             except UnavailableError:
