@@ -243,11 +243,11 @@ def _make_service(
 def client_limits(config: Config, max_connections: int) -> ServerSettings:
     """Returns the limits for the clients of a listener.
 
-    If it can hold fewer connections than `s3.max_connections`, one address gets at most half of them.
+    If it can hold fewer connections than `s3.max_connections`, one address must leave an eighth of them to others.
     """
     per_address = config.max_connections_per_address
     if max_connections < config.max_connections:
-        per_address = min(per_address, max(1, max_connections // 2))
+        per_address = min(per_address, max_connections - max_connections // 8)
     return ServerSettings(
         max_connections=max_connections,
         max_connections_per_address=per_address,

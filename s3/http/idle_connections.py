@@ -15,28 +15,27 @@ class IdleConnections:
     def __init__(self, counts: ConnectionCounts) -> None:
         self._counts = counts
         self._all: _Queue = OrderedDict()
-        self._kept_alive: defaultdict[str, _Queue] = defaultdict(OrderedDict)  # by group
+        self._by_group: defaultdict[str, _Queue] = defaultdict(OrderedDict)
 
     def note(self, group: str, connection: Connection, *, is_idle: bool) -> None:
         """Notes that a connection has become idle, or that an idle one has become busy or has ended."""
         self._counts.add_idle(1 if is_idle else -1)
         if is_idle:
             self._all[connection] = None
-            if connection.requests:
-                self._kept_alive[group][connection] = None
+            self._by_group[group][connection] = None
         else:
             self._all.pop(connection, None)
-            self._kept_alive[group].pop(connection, None)
-            if not self._kept_alive[group]:
-                del self._kept_alive[group]
+            self._by_group[group].pop(connection, None)
+            if not self._by_group[group]:
+                del self._by_group[group]
 
     def close_oldest(self, group: str | None = None) -> bool:
         """Closes the connections that have been idle longest. Returns False if none is idle.
 
         It closes several at once, so that a burst of new clients can be accepted in batches. With `group`, it closes
-        only connections from there that were kept alive after a request.
+        only connections from there.
         """
-        queue = self._all if group is None else self._kept_alive.get(group, OrderedDict())
+        queue = self._all if group is None else self._by_group.get(group, OrderedDict())
         wanted = 1 + len(queue) // 32
         closed = 0
         while queue and closed < wanted:

@@ -10,7 +10,7 @@ from cluster.state.config import Config
     ("settings", "fitting", "per_address"),
     [
         ({}, 4096, 2048),
-        ({}, 64, 32),
+        ({}, 64, 56),
         ({}, 1, 1),
         ({"max_connections_per_address": 10}, 64, 10),
         ({"max_connections": 1_000_000}, 20_000, 2048),

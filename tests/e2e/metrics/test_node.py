@@ -270,8 +270,15 @@ def misbehave(node, metrics):
         client.begin("PUT", "/photos/stalled", bytes(MIB), 1000)
     url = urlsplit(node.endpoint)
     with contextlib.ExitStack() as stack, metrics.expecting(rises("s3_refused_connections_total")):
-        for _ in range(30):
-            stack.enter_context(socket.create_connection((url.hostname, url.port)))
+
+        def is_refused():
+            for _ in range(30):
+                busy = stack.enter_context(socket.create_connection((url.hostname, url.port)))
+                with contextlib.suppress(OSError):  # it was refused
+                    busy.sendall(b"GET / HTTP/1.1\r\n")  # so that it is not idle
+            return "ConnectionsRefused" in node.log.read_text()
+
+        block_until(is_refused)
     metrics.has("s3_connections", 0)
     metrics.has("s3_requests_in_flight", 0)
 
