@@ -106,8 +106,8 @@ async def plan_replacement(
     is_loss_accepted = accept_data_loss or failed.ref.drive in node.layout.given_up
     if renews_index and tolerance_meanwhile < 0 and not is_loss_accepted:
         raise ConfigError(_LAST_INDEX.format(name=failed.name))
-    if not (renews_index or is_loss_accepted):
-        await _check_unfinished(node, failed)
+    if failed.position is not None and not (renews_index or is_loss_accepted):
+        await _check_dispensable(node, failed)
     may_return = tolerance_meanwhile >= 0 and not (renews_index or is_loss_accepted)
     return Replacement(
         old=failed,
@@ -135,18 +135,15 @@ def _check_old(layout: Layout, old: KnownDrive, *, force: bool) -> None:
         raise ConfigError(f"{old.name} returns by itself when its index has been moved")
 
 
-async def _check_unfinished(node: Node, old: KnownDrive) -> None:
-    """Raises ConfigError for a drive whose own rebuild has not ended, unless no object is shown to need it.
+async def _check_dispensable(node: Node, old: KnownDrive) -> None:
+    """Raises ConfigError unless the other drives are shown to have every object.
 
-    The layout does not count on such a drive, and would forget it. But it has the shards of recent writes.
+    A rebuild does not wait for a replaced drive, and the layout does not show which shards recent writes have left out.
     """
-    held = node.layout.positions_of(old.ref.drive)
-    if all(partition.positions[number].data_complete for partition, number in held):
-        return
     if not await node.core.stop_gate.can_lose([old.ref.drive]):
         raise ConfigError(
-            f"data would be lost: objects that were written during the rebuild of {old.name} may need it. Bring it "
-            "and all other drives back. If it is lost for good, use --accept-data-loss"
+            f"data would be lost, because some objects may need {old.name}. Bring it and the other absent drives "
+            "back. If it is lost for good, use --accept-data-loss"
         )
 
 

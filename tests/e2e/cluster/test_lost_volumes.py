@@ -371,9 +371,13 @@ def test_old_disks_are_not_taken_back_while_an_object_needs_the_new_ones(nodes, 
 
 
 @pytest.mark.long
-def test_a_new_disk_is_not_replaced_in_turn_while_an_object_needs_it(nodes):
+@pytest.mark.parametrize("is_new", [False, True])
+def test_a_disk_is_not_replaced_while_an_object_needs_it(nodes, is_new):
     first, second, node = nodes
-    replace_drives(first, node)
+    if is_new:
+        replace_drives(first, node)
+    else:
+        first.storectl("heal", "pause")
     second.kill()
     block_until(lambda: ask(first, "PUT", "/bucket/late", BODY)[0] == 200)
     start(second)
@@ -384,7 +388,7 @@ def test_a_new_disk_is_not_replaced_in_turn_while_an_object_needs_it(nodes):
     swap(first, "drive2")
     start(first, node)
     refused = node.storectl("drive", "replace", str(node.drive(2)), "--yes", "--no-wait")
-    assert "written during the rebuild" in " ".join(refused.stderr.split())
+    assert "some objects may need" in " ".join(refused.stderr.split())
 
 
 @pytest.mark.long
