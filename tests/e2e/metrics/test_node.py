@@ -5,10 +5,8 @@ import http.client
 import os
 import platform
 import signal
-import socket
 import time
 from pathlib import Path
-from urllib.parse import urlsplit
 
 import pytest
 
@@ -30,6 +28,7 @@ from tests.support.e2e.expiry_rules import RULES
 from tests.support.e2e.gateways import gateways_of, start_gateways
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.e2e.process_usage import cpu_seconds
+from tests.support.load.hostile import Target
 from tests.support.metrics.scraping import (
     ADMIN_LISTENER,
     CLUSTER_FAMILIES,
@@ -268,14 +267,13 @@ def misbehave(node, metrics):
     cancelled = rises("s3_requests_total", 1, status="499")
     with client_of(node) as client, metrics.expecting(rises("s3_slow_clients_total", 1), cancelled):
         client.begin("PUT", "/photos/stalled", bytes(MIB), 1000)
-    url = urlsplit(node.endpoint)
+    target = Target(node.endpoint, node.access_key, node.secret_key)
     with contextlib.ExitStack() as stack, metrics.expecting(rises("s3_refused_connections_total")):
 
         def is_refused():
-            for _ in range(30):
-                busy = stack.enter_context(socket.create_connection((url.hostname, url.port)))
-                with contextlib.suppress(OSError):  # it was refused
-                    busy.sendall(b"GET / HTTP/1.1\r\n")  # so that it is not idle
+            for _ in range(30):  # with an unfinished request, a connection is not idle
+                with contextlib.suppress(OSError):
+                    stack.enter_context(target.begin(b"GET / HTTP/1.1\r\n", 60))
             return "ConnectionsRefused" in node.log.read_text()
 
         block_until(is_refused)
