@@ -254,8 +254,8 @@ dist: $(STAMP)
 
 # Regenerates the pinned requirements, and with UPGRADE=1 takes the newest versions that are allowed. Needs uv on the
 # PATH. The files name no index, so each machine uses its own.
-UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --no-header --no-emit-index-url \
-  --no-annotate $(if $(UPGRADE),--upgrade)
+UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --no-header \
+  --no-emit-index-url --no-annotate $(if $(UPGRADE),--upgrade)
 lock:
 	@$(UV_COMPILE) pyproject.toml requirements.in -o requirements.txt
 	@$(UV_COMPILE) pyproject.toml requirements.in --group dev --all-extras -c requirements.txt -o requirements-dev.txt

@@ -64,9 +64,8 @@ class CatchUp:
     may_add: bool
     _added: set[bytes] = attrs.field(factory=set)
     _files: Sequence[BinaryIO] = ()
-    _doubtful: set[bytes] = attrs.field(
-        factory=set
-    )  # the writes of earlier runs with unknown outcomes
+    # The writes of earlier runs with unknown outcomes.
+    _doubtful: set[bytes] = attrs.field(factory=set)
     _begun: set[bytes] = attrs.field(factory=set)  # those of this run
     _begun_files: Sequence[BinaryIO] = ()
     _begun_paths: Sequence[Path] = ()
