@@ -42,9 +42,9 @@ def find_system_size(
             # If the code has parity, it should survive one shared disk, and as many drives as the code does.
             min(survives.write_disks, parity, 1),
             min(survives.write_drives, parity),
-            # It should be readable without one of two machines or drives, which takes an even size.
+            # It should be readable without one of two machines, or half of the drives, which takes an even size.
             min(survives.read_nodes, parity, 1),
-            min(survives.read_drives, parity, 1),
+            min(survives.read_drives, parity),
             layout.recovery is None or len(system) > 1,
         )
 

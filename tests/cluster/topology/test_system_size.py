@@ -59,3 +59,8 @@ def test_the_system_set_of_one_drive_follows_its_store_to_a_mirror():
     two_drives = with_drives_on(make_layout(1, 1, 1, 0), 1)
     assert find_system_size(two_drives) is None
     assert find_system_size(replace(two_drives, m=1)) == 2
+
+
+def test_the_system_set_of_four_drives_is_readable_without_two_as_their_objects_are():
+    four_drives = replace(with_drives_on(make_layout(1, 3, 2, 1), 1), m=2)
+    assert find_system_size(four_drives) == 4
