@@ -77,7 +77,7 @@ class NewVolumes:
         if not self._can_lose_missing:
             raise ConfigError(
                 "some objects may need the disk that was there. Put it back, or if it is permanently lost, run "
-                f"`storectl drive replace {old.hex()[:8]}`"
+                f"`storectl drive replace {old.hex()[:8]} --accept-data-loss`"
             )
 
 
@@ -121,7 +121,7 @@ async def _fill(node: Node, old: DriveId, path: Path) -> None:
         await node.node_drives.add(path)
         await _retire(node, old)
         return
-    planned = await plan_replacement(node, old.hex(), str(path), checks_mount=False)
+    planned = await plan_replacement(node, old.hex(), str(path), is_checked=True)
     if planned.tolerates < 0:
         raise ConfigError("too few other drives are in service to rebuild its data")
     await start_replacement(node, planned)

@@ -65,13 +65,14 @@ async def plan_replacement(
     force: bool = False,
     accept_data_loss: bool = False,
     reserved: Collection[str] = (),
-    checks_mount: bool = True,
+    is_checked: bool = False,
 ) -> Replacement:
     """Chooses the new drive, and checks that it can take over from the drive `old`. Nothing is changed.
 
     `new` is a directory of this node or the id of an unused drive, and by default the path of `old`. `force` also
     replaces a working drive, and skips the checks of the new one's disk. `reserved` has the ids of unused drives that
-    other replacements will take. A caller that knows the new disk to be mounted clears `checks_mount`.
+    other replacements will take. With `is_checked`, the caller knows that the new disk is mounted, and that no object
+    needs the old one.
 
     Raises ConfigError, NotFoundError, and UnavailableError if the system set has no quorum.
     """
@@ -94,7 +95,7 @@ async def plan_replacement(
     renews_index = False
     if directory is not None:
         renews_index = await _check_directory(
-            node, directory, failed, force=force, checks_mount=checks_mount
+            node, directory, failed, force=force, checks_mount=not is_checked
         )
     down = {drive.ref.drive for drive in drives if drive.status.state not in ANSWERING}
     tolerance_meanwhile = tolerates(changed, down | {new_ref.drive}, objects_only=True).drives
@@ -106,7 +107,7 @@ async def plan_replacement(
     is_loss_accepted = accept_data_loss or failed.ref.drive in node.layout.given_up
     if renews_index and tolerance_meanwhile < 0 and not is_loss_accepted:
         raise ConfigError(_LAST_INDEX.format(name=failed.name))
-    if failed.position is not None and not (renews_index or is_loss_accepted):
+    if failed.position is not None and not (is_checked or renews_index or is_loss_accepted):
         await _check_dispensable(node, failed)
     may_return = tolerance_meanwhile >= 0 and not (renews_index or is_loss_accepted)
     return Replacement(
