@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from cli.serve.supervisor import find_children
 from cluster.engine.index.sqlite import INDEX_FILE
+from cluster.engine.local.shards.files import SET_ASIDE
 
 MIB = 1 << 20
 _INTERVAL_SECONDS = 10
@@ -140,13 +141,14 @@ def _measure(pid):
 def disk_use(*directories: Path) -> dict[str, float]:
     """Adds up the sizes of the shard files, and of the other files: indexes, state directories and audit logs.
 
-    The contents of the other files exclude the space that is kept for reuse: write-ahead logs and free pages.
+    Shard files include the corrupt ones that were set aside. The contents of the other files exclude the space that is
+    kept for reuse: write-ahead logs and free pages.
     """
     sizes = {"shards (MiB)": 0.0, "other files (MiB)": 0.0, "their contents (MiB)": 0.0}
     for parent, _, names in itertools.chain(*map(os.walk, directories)):
         for path in (Path(parent, name) for name in names if not name.startswith(_NOT_COUNTED)):
             with contextlib.suppress(OSError):  # it was deleted meanwhile
-                if "/shards/" in parent:
+                if "/shards/" in parent or path.parent.name == SET_ASIDE:
                     sizes["shards (MiB)"] += path.stat().st_size / MIB
                 else:
                     sizes["other files (MiB)"] += path.stat().st_size / MIB
