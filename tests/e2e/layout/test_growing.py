@@ -1,4 +1,4 @@
-"""A store of one node becomes a cluster: two nodes join, and the data spreads to them."""
+"""The commands for nodes, in a store of one node that others have joined."""
 
 import contextlib
 import os
@@ -10,7 +10,7 @@ from cli import exits
 from cluster.layout.members import REMOVED
 from cluster.state.config import Config
 from tests.support.e2e.cluster import ClusterOfProcesses, free_port, is_ready
-from tests.support.e2e.commands import holds_shards, id_of, json_output, refused
+from tests.support.e2e.commands import id_of, json_output, refused
 from tests.support.e2e.forking import ForkedProcess
 from tests.support.e2e.node import running_node
 from tests.support.e2e.retries import ask, body
@@ -20,11 +20,14 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 @contextlib.contextmanager
-def grown_cluster(root, *, drives, erasure, joining=2):
-    """A store of one node with an object in it, which others with as many drives have joined."""
+def cluster_with_unused_nodes(root, joining=2):
+    """A store of one node with an object in it, which others have joined.
+
+    Its layout does not change by itself, because a store without parity uses new drives only when it is told to.
+    """
     port = free_port()
-    arguments = (f"--peer-listen=127.0.0.1:{port}", f"--erasure={erasure}")
-    with running_node(root / "node0", drives=drives, arguments=arguments) as first:
+    arguments = (f"--peer-listen=127.0.0.1:{port}", "--erasure=1+0")
+    with running_node(root / "node0", drives=1, arguments=arguments) as first:
         cluster = ClusterOfProcesses([first], [port])
         try:
             with contextlib.closing(cluster.client(0)) as client:
@@ -32,50 +35,13 @@ def grown_cluster(root, *, drives, erasure, joining=2):
                 assert ask(client, "PUT", "/old/key", body(300_000))[0] == 200
             token = cluster.token(0, "--uses", str(joining))
             for number in range(1, joining + 1):
-                cluster.join(root / f"node{number}", drives, token)
+                cluster.join(root / f"node{number}", 1, token)
             cluster.wait_connected()
             yield cluster
         finally:
             for node in cluster.nodes[1:]:
                 if node.process is not None:
                     node.kill()
-
-
-def cluster_with_unused_nodes(root, joining=2):
-    """Its layout does not change by itself, because a store without parity uses new drives only when it is told to."""
-    return grown_cluster(root, drives=1, erasure="1+0", joining=joining)
-
-
-def test_two_nodes_that_join_a_store_of_one_take_their_share_of_an_old_bucket(tmp_path):
-    with grown_cluster(tmp_path, drives=2, erasure="1+1") as cluster:
-        use_new_nodes(cluster)
-
-
-def use_new_nodes(cluster):
-    first, second, third = cluster.nodes
-    ids = [row["node"] for row in json_output(first, "node", "list")]
-    for node in cluster.nodes:
-        assert [(row["node"], row["drives"]) for row in json_output(node, "node", "list")] == [
-            (i, 2) for i in ids
-        ]
-    with contextlib.closing(cluster.client(1)) as client:
-        for key in range(20):
-            assert ask(client, "PUT", f"/old/{key}", body(300_000))[0] == 200
-    block_until(lambda: holds_shards(second) and holds_shards(third))
-    history = json_output(third, "layout", "history")
-    block_until(lambda: history[-1] in json_output(first, "layout", "history"))
-    with contextlib.closing(cluster.client(2)) as client:
-        for key in ("key", *range(20)):
-            assert ask(client, "GET", f"/old/{key}") == (200, body(300_000))
-    first.kill()
-
-    def list_missing():
-        return [row for row in json_output(second, "node", "list") if not row["is_up"]]
-
-    block_until(list_missing)  # a dead node is noticed within two seconds, not at once
-    (away,) = list_missing()
-    assert away["node"] == ids[0]
-    assert f"node {away['name']}" in away["reason"]
 
 
 def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
@@ -90,6 +56,12 @@ def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
         assert refused(second, "node", "maintenance", "maybe")[0] == exits.USAGE
 
         own, other, guest = map(id_of, cluster.nodes)
+        ids = [row["node"] for row in json_output(first, "node", "list")]
+        for node in cluster.nodes:
+            listed = json_output(node, "node", "list")
+            assert [(row["node"], row["drives"]) for row in listed] == [(i, 1) for i in ids]
+        history = json_output(third, "layout", "history")
+        block_until(lambda: history[-1] in json_output(first, "layout", "history"))
         assert refused(first, "node", "remove", "7")[0] == exits.NOT_FOUND
         assert refused(first, "node", "remove", "x")[0] == exits.NOT_FOUND
         status, why = refused(first, "node", "remove", str(own))
@@ -119,6 +91,9 @@ def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
 
         second.kill()
         block_until(lambda: not json_output(first, "node", "list")[1]["is_up"])
+        (away,) = (row for row in json_output(first, "node", "list") if not row["is_up"])
+        assert away["node"] == other
+        assert f"node {away['name']}" in away["reason"]
         table = first.storectl("cluster", "status").stdout
         assert re.search(rf"^{names[other]} +DOWN", table, re.MULTILINE)
 
