@@ -79,6 +79,7 @@ def survive_loss(store: Store, ledger: Ledger, machine: str) -> None:
     ledger.check()
 
 
+@pytest.mark.long
 def test_every_byte_is_readable_after_all_nodes_of_a_machine_are_killed(store):
     """With 2+1 on six drives, some erasure sets would have two drives on a machine if the planner ignored it."""
     for machine in "aabbcc":

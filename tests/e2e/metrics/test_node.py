@@ -67,6 +67,7 @@ ABORT_RULE = RULES.replace(
 )
 
 
+@pytest.mark.long
 @pytest.mark.e2e
 def test_every_metric_of_a_node_changes(tmp_path):
     certificate = make_files(tmp_path)

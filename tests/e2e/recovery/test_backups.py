@@ -119,7 +119,8 @@ def restore(node, backup):
     node.start()
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=LONG) for seed in range(1, 5))])
+@LONG
+@pytest.mark.parametrize("seed", range(5))
 def test_a_copy_in_any_order_restores(node, tmp_path, seed):
     model, backup, index = Model(node, seed), tmp_path / "backup", node.drive(1) / INDEX_FILE
     for _ in range(1 + seed // 2):
