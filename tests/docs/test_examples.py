@@ -84,6 +84,7 @@ def test_aws_cli(run):
     assert run("sh", EXAMPLES / "aws_cli.sh").endswith("the copy is identical\n")
 
 
+@pytest.mark.long
 def test_curl(run):
     require("curl")
     output = run("sh", EXAMPLES / "curl.sh")
@@ -91,12 +92,14 @@ def test_curl(run):
     assert "<Key>greeting</Key>" in output
 
 
+@pytest.mark.long
 def test_objects(run):
     *lines, shared = run(*with_boto3("objects.py")).splitlines()
     assert lines == ["Bob must read the object again", "the earlier version: first draft"]
     assert httpx2.get(shared.split()[-1], trust_env=False, timeout=120).text == "Ann's draft"
 
 
+@pytest.mark.long
 def test_a_large_file(run, tmp_path):
     (tmp_path / "large").write_bytes(bytes(range(251)) * 70_000)
     assert run(*with_boto3("large_file.py"), "large") == "parts: 2\nthe copy is identical\n"

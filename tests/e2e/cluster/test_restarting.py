@@ -17,6 +17,7 @@ pytestmark = pytest.mark.e2e
 LARGE = random.Random(2).randbytes(20 << 20)  # its shards wait for dedicated connections
 
 
+@pytest.mark.long
 def test_a_rolling_restart_fails_no_request(tmp_path):
     with running_cluster(tmp_path) as cluster, ThreadPoolExecutor() as pool:
         first, second, _ = cluster.nodes

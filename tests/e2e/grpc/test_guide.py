@@ -36,6 +36,7 @@ def run_script(directory: Path, script: str) -> str:
     return done.stdout
 
 
+@pytest.mark.long
 def test_the_python_client(tmp_path):
     shutil.copy(SOURCE, tmp_path)
     (program,) = blocks_of("grpc", "python")

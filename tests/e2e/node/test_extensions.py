@@ -47,6 +47,7 @@ OTHER_POINTS = {name: f"others:{name}" for name in ("watcher", "limited", "nothi
 OTHER_POINTS |= {"package": "ext.mine:setup", "module": "cli:setup"}
 
 
+@pytest.mark.long
 @pytest.mark.e2e
 def test_the_example_works_in_every_process_beside_a_consumer_that_fails(tmp_path):
     site, configuration = tmp_path / "site", tmp_path / "node.toml"

@@ -383,6 +383,7 @@ def test_a_listener_gets_its_events_until_it_loses_the_permission(scene):
             assert list(records) == []
 
 
+@pytest.mark.long
 def test_the_commands_of_the_guide_work(node, tmp_path, monkeypatch):
     guide = (ROOT / "docs/how-to/notifications.md").read_text()
     script = "".join(re.findall(r"^```sh\n(.*?)^```", guide, re.MULTILINE | re.DOTALL))
