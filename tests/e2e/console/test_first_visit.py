@@ -1,6 +1,5 @@
 """A new user opens the S3 port in a browser, arrives at the console, and finds the documentation there."""
 
-import httpx2
 import pytest
 from playwright.sync_api import expect
 
@@ -17,6 +16,7 @@ def node(tmp_path):
         yield node
 
 
+@pytest.mark.long
 def test_the_s3_port_leads_to_the_console_and_that_to_the_docs(console, node):
     page = console.page
     page.goto(node.endpoint)
@@ -34,4 +34,3 @@ def test_the_s3_port_leads_to_the_console_and_that_to_the_docs(console, node):
     docs.goto(f"{node.admin_url}/docs/")
     expect(docs.get_by_role("link", name="Use the web console")).to_be_visible()
     docs.close()
-    assert httpx2.get(f"{node.admin_url}/docs/%2e%2e/README.md", trust_env=False).status_code == 404

@@ -209,6 +209,7 @@ def test_the_table_of_nodes_shows_versions(console, node):
     expect(console.page.get_by_role("row", name=__version__)).to_be_visible()
 
 
+@pytest.mark.long
 def test_the_keyboard_is_enough_and_updates_keep_the_focus(console, node):
     page, press = console.page, console.page.keyboard.press
     console.sign_in(node)
@@ -256,6 +257,7 @@ def test_files_are_revalidated_and_nothing_else_is_served(node):
         "/static/%2e%2e/files.py",
         "/static//etc/passwd",
         "/static/",
+        "/docs/%2e%2e/README.md",
     ):
         assert get(path)[0] == 404
 

@@ -128,6 +128,7 @@ def test_files_are_uploaded_and_never_replaced_without_asking(console, page, nod
     assert read(node, "uploads", "tree/large.bin").body == files["tree/large.bin"]
 
 
+@pytest.mark.long
 def test_a_refused_upload_says_why_and_can_be_retried(console, page, node, tmp_path):
     fill_bucket(node, "small", {})
     send_request(node.state, SetBucketQuota("small", bytes=1000))
@@ -367,6 +368,7 @@ def test_tiers_are_shown_and_their_rules_survive_an_edit(console, page, node):
     send_s3(node.state, "DELETE", "warm", "old")
 
 
+@pytest.mark.long
 def test_forms_write_the_settings_of_a_bucket(console, page, node):
     fill_bucket(node, "site", {})
     tagged = (
@@ -510,6 +512,7 @@ def test_encryption_keys_and_rotations_are_managed(console, page, node):
     expect(page.get_by_text("A rotation is in progress")).to_be_hidden()
 
 
+@pytest.mark.long
 def test_tokens_and_providers_are_managed(console, page, node):
     console.visit("/access/tokens")
     console.press("Create token")
@@ -544,6 +547,7 @@ def test_tokens_and_providers_are_managed(console, page, node):
     expect(page.get_by_role("row", name="corp")).to_contain_text("readonly")
 
 
+@pytest.mark.long
 def test_a_new_user_sees_what_it_may_use_and_manages_its_own_credentials(console, page, node):
     fill_bucket(node, "team", {"notes": b"text"})
     fill_bucket(node, "private", {})

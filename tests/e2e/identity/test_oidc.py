@@ -237,6 +237,7 @@ def test_a_sign_in_needs_its_own_state_nonce_and_verifier(node, provider):
     assert "client secret" not in node.log.read_text() + text_output(node, "oidc", "list", "--json")
 
 
+@pytest.mark.long
 def test_a_browser_signs_in_through_a_provider_on_another_site(node, provider, console):
     page = console.page
 
