@@ -55,6 +55,7 @@ def test_a_remote_command_prints_what_a_local_one_does(node, remote):
     assert remote("heal", "resume").returncode == 0
 
 
+@pytest.mark.long
 def test_another_system_administers_a_store_but_runs_no_node(node, certificates, tmp_path):
     environment = {
         "HOME": str(tmp_path),

@@ -186,6 +186,7 @@ def test_a_node_that_was_about_to_join_does_not_form_its_own_store(tmp_path, fir
     assert "start it as before, with --seed" in log
 
 
+@pytest.mark.long
 def test_a_first_node_that_is_stopped_while_it_waits_keeps_its_tokens(tmp_path):
     port = free_port()
     peers = (f"--peer-listen=127.0.0.1:{port}", "--bootstrap=2", "--erasure=1+1")
@@ -206,6 +207,7 @@ def test_a_first_node_that_is_stopped_while_it_waits_keeps_its_tokens(tmp_path):
             node.kill()
 
 
+@pytest.mark.long
 def test_the_first_node_exits_with_the_required_number_if_the_code_needs_more_drives(tmp_path):
     port = free_port()
     peers = (f"--peer-listen=127.0.0.1:{port}", "--bootstrap=2", "--erasure=2+1")

@@ -61,6 +61,7 @@ def traced(flags, trace=TRACE):
     return {"traceparent": f"00-{trace}-{PARENT}-{flags}"}
 
 
+@pytest.mark.long
 @pytest.mark.e2e
 def test_spans_and_metrics_reach_the_collector_and_its_outage_harms_nothing(tmp_path, monkeypatch):
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "2")

@@ -52,6 +52,7 @@ def test_an_idle_node_releases_its_buffers_and_keeps_serving(tmp_path):
             assert client.ask("GET", "/some/0")[2] == body
 
 
+@pytest.mark.long
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other C libraries have other heaps")
 def test_the_threads_of_a_start_get_no_heaps_of_their_own(tmp_path):
     node = NodeProcess(tmp_path, 12, "AK" + "0" * 18, "s" * 40, source=ROOT)

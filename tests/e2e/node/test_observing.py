@@ -233,6 +233,7 @@ def test_no_secret_is_in_a_bundle_or_an_audit_log(cluster, collector, tmp_path):
     assert [one["node_name"] for one in shared] == ["node0", "node1", "node2"]
 
 
+@pytest.mark.long
 def test_doctor_learns_of_a_backup_on_another_node_and_of_a_dead_node(
     cluster, tmp_path, monkeypatch
 ):

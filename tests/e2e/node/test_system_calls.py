@@ -35,6 +35,7 @@ def make_node(root, wrapper):
     return NodeProcess(root, 1, "access-key", "a-secret-key", ("--workers=2",), wrapper=wrapper)
 
 
+@pytest.mark.long
 def test_a_node_serves_without_the_optional_calls(tmp_path):
     check_two_starts(make_node(tmp_path, WITHOUT_OPTIONAL_CALLS))
 

@@ -75,6 +75,7 @@ def install(python, wheel):
     run(*pip, "install", "--no-deps", "--no-index", "--no-compile", wheel, cwd=wheel.parent)
 
 
+@pytest.mark.long
 def test_the_wheel_works_beside_foreign_modules(tmp_path, wheel, python):
     with zipfile.ZipFile(wheel) as archive:
         top_level = {name.split("/")[0] for name in archive.namelist()}

@@ -94,6 +94,7 @@ def test_s3fs(node):
     session("s3fs", node)
 
 
+@pytest.mark.long
 def test_aws_cli(node, tmp_path):
     keys = {
         "AWS_ACCESS_KEY_ID": node.access_key,
@@ -126,7 +127,8 @@ def test_aws_cli(node, tmp_path):
     aws("s3", "rb", "s3://by-awscli", "--force")
 
 
-@pytest.mark.parametrize("version", [pytest.param((), marks=pytest.mark.long), ("--signature-v2",)])
+@pytest.mark.long
+@pytest.mark.parametrize("version", [(), ("--signature-v2",)])
 def test_s3cmd(node, tmp_path, version):
     host = urllib.parse.urlsplit(node.endpoint).netloc
     options = [
