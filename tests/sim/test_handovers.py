@@ -363,9 +363,9 @@ MUTANTS = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("name", MUTANTS)
-def test_the_scenario_is_safe(name):
-    simulate(MUTANTS[name][0], seed=1)
+@pytest.mark.parametrize("scenario", dict.fromkeys(one for one, *_ in MUTANTS.values()))
+def test_the_scenario_is_safe(scenario):
+    simulate(scenario, seed=1)
 
 
 @pytest.mark.long

@@ -280,9 +280,9 @@ SAFEGUARDS = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("safeguard", SAFEGUARDS)
-def test_a_safeguard_holds(safeguard):
-    simulate(SAFEGUARDS[safeguard][0], seed=1)
+@pytest.mark.parametrize("situation", dict.fromkeys(one for one, *_ in SAFEGUARDS.values()))
+def test_a_safeguard_holds(situation):
+    simulate(situation, seed=1)
 
 
 @pytest.mark.long

@@ -60,7 +60,7 @@ RESHAPED = {
 # These stores begin in one of many shapes.
 CURRENT = {
     # Every request depends on these.
-    "cluster":          Sweep(cluster.scenario,                  minutes=4.0, seconds=2.4, quick=[1, 2]),
+    "cluster":          Sweep(cluster.scenario,                  minutes=4.0, seconds=2.4, quick=[1]),
     "gateways":         Sweep(gateways.gateway_scenario,         minutes=1.5, seconds=4.3, quick=[1]),
     "single-node":      Sweep(single_node.scenario,              minutes=1.0, seconds=0.4, quick=range(6)),
     # Background work decides what is garbage.

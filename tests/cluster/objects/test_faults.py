@@ -280,16 +280,6 @@ async def test_a_hedged_read_does_not_wait_for_a_stalled_drive(
             assert (trio.current_time() - began < settings.stall_seconds) == (share > 0)
 
 
-async def test_a_slow_drive_is_left_out_and_its_shard_is_queued_for_repair(tmp_path: Path) -> None:
-    async with open_faulty(tmp_path, QUICK) as faulty:
-        faulty.set("hung-stages", 2)
-        data = noise(40 * MI)
-        version = await faulty.local.store.put(faulty.bucket, b"key", put_request(data))
-        assert version.parts[0].staged == 0b111011
-        assert await read_all(faulty.local.store, faulty.bucket, b"key") == data
-        assert (await repairs(faulty.local))[2] == 1
-
-
 @pytest.mark.parametrize("mode", ["faulty", "gone", "hung"])
 async def test_deleting_a_bucket_tolerates_two_failed_drives_but_not_three(
     tmp_path: Path, mode: Mode

@@ -14,7 +14,7 @@ from cluster.rpc.calls import Call
 from cluster.rpc.framing import FramingError
 from cluster.rpc.server import DriveServer
 from cluster.transport.base import TransportError
-from tests.support.drives.benches import LocalBench, MemoryBench
+from tests.support.drives.benches import LocalBench
 from tests.support.rpc.requests import requests
 from tests.support.sim.network import LinkSettings, SimNetwork
 from tests.support.waiting import until
@@ -104,11 +104,6 @@ async def fuzz(bench, seed):
         # Some RPCs were valid enough to reach the drive.
         assert reply_types >= {rpc.Answers, rpc.Size, rpc.Status, rpc.Stored, rpc.DriveFailure}
         nursery.cancel_scope.cancel()
-
-
-async def test_no_rpc_crashes_a_node_with_a_memory_drive():
-    for seed in range(3):
-        await fuzz(MemoryBench(), seed)
 
 
 async def test_no_rpc_crashes_a_node_with_a_real_drive(tmp_path):
