@@ -78,8 +78,15 @@ FAULTS = {
 }
 
 
-@pytest.mark.parametrize("fault", sorted(FAULTS))
-@pytest.mark.parametrize("size", [SMALL, LARGE])
+@pytest.mark.parametrize(
+    ("size", "fault"),
+    [
+        *((SMALL, fault) for fault in sorted(FAULTS)),
+        (LARGE, "stuck"),
+        pytest.param(LARGE, "dead", marks=pytest.mark.long),
+        pytest.param(LARGE, "silent", marks=pytest.mark.long),
+    ],
+)
 def test_a_node_that_fails_in_the_middle_is_soon_left_out(fault, size):
     async def work(world):
         keep_stages(world)
@@ -123,7 +130,10 @@ async def put_for(world, seconds, size=SMALL):
     return zip(*results, strict=True)
 
 
-@pytest.mark.parametrize("seconds", [0.3, 1.9, 20.0])
+@pytest.mark.parametrize(
+    "seconds",
+    [0.3, pytest.param(1.9, marks=pytest.mark.long), pytest.param(20.0, marks=pytest.mark.long)],
+)
 def test_a_limping_drive_does_not_set_the_pace_and_is_used_again_when_it_recovers(seconds):
     async def work(world):
         usual, _ = await timed_put(world, SMALL)
@@ -259,7 +269,7 @@ def test_a_put_uses_fewer_data_shards_if_a_node_is_silent_from_the_start(size):
     run(work, THREE)
 
 
-@pytest.mark.parametrize("size", [5 * MI, LARGE])
+@pytest.mark.parametrize("size", [5 * MI, pytest.param(LARGE, marks=pytest.mark.long)])
 def test_a_body_of_several_chunks_is_recoded_from_its_shards_if_a_node_falls_silent(size):
     async def work(world):
         took, part = await timed_put(world, size, happens=lambda: world.cut_off(world.nodes[2]))

@@ -514,6 +514,6 @@ async def download_of_a_recoded_object(rng, trace, *, newer_versions):
 
 
 # Behind 17 newer ones, the version moves to a spill register.
-@pytest.mark.parametrize("newer_versions", [0, 17])
+@pytest.mark.parametrize("newer_versions", [pytest.param(0, marks=pytest.mark.long), 17])
 def test_a_download_goes_on_when_its_object_has_been_recoded(newer_versions):
     simulate(partial(download_of_a_recoded_object, newer_versions=newer_versions), seed=1)

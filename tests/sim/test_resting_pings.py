@@ -16,7 +16,12 @@ pytestmark = pytest.mark.sim
 FIRST, SECOND, THIRD = 1, 2, 3
 REST_SECONDS = PeerSettings().rest_seconds
 TIMEOUT_SECONDS = 1.5  # after which this world finds a silent peer down, if it pings all the time
-PHASES = (0.2, REST_SECONDS / 2, REST_SECONDS - 0.2)  # seconds after a ping
+# seconds after a ping
+PHASES = (
+    0.2,
+    pytest.param(REST_SECONDS / 2, marks=pytest.mark.long),
+    pytest.param(REST_SECONDS - 0.2, marks=pytest.mark.long),
+)
 
 
 def run_at_rest(work, seconds_after_ping=1.0):

@@ -71,7 +71,7 @@ async def list_keys(store, bucket, delimiter=b""):
     return [entry.key for entry in page.entries]
 
 
-@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.long)])
 def test_every_kind_of_request_waits_for_disks_that_spin_up(nodes):
     async def work(world, store, bucket):
         await put(store, bucket, b"large", SIZE)

@@ -168,7 +168,7 @@ def test_a_common_jump_outlasts_restarts_in_turn_that_forget_it():
     run(scenario)
 
 
-@pytest.mark.parametrize("error_ms", [60_000, -60_000])
+@pytest.mark.parametrize("error_ms", [60_000, pytest.param(-60_000, marks=pytest.mark.long)])
 def test_clocks_that_jump_together_are_trusted_after_as_long_as_the_jump(error_ms):
     async def scenario(world, bucket):
         world.set_clocks(NODES, error_ms)

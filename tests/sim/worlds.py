@@ -62,7 +62,7 @@ CURRENT = {
     # Every request depends on these.
     "cluster":          Sweep(cluster.scenario,                  minutes=4.0, seconds=2.4, quick=[1]),
     "gateways":         Sweep(gateways.gateway_scenario,         minutes=1.5, seconds=4.3, quick=[1]),
-    "single-node":      Sweep(single_node.scenario,              minutes=1.0, seconds=0.4, quick=range(6)),
+    "single-node":      Sweep(single_node.scenario,              minutes=1.0, seconds=0.4, quick=range(3)),
     # Background work decides what is garbage.
     "cluster-space":    Sweep(cluster.space_scenario,            minutes=1.0, seconds=2.7, quick=[1]),
     "wrong-clocks":     Sweep(wrong_clocks.scenario,             minutes=1.0, seconds=3),
@@ -77,8 +77,8 @@ CURRENT = {
     "access":           Sweep(revocation.revocations,            minutes=0.5, seconds=6),
     "policies":         Sweep(bucket_policies.scenario,          minutes=0.5, seconds=4.5),
     "replicas":         Sweep(replicas.scenario,                 minutes=0.3, seconds=0.9),
-    "versions":         Sweep(versions.scenario,                 minutes=0.2, seconds=0.4, quick=[0, 1]),
-    "spill":            Sweep(versions.spill_scenario,           minutes=0.2, seconds=0.5, quick=[0, 1]),
+    "versions":         Sweep(versions.scenario,                 minutes=0.2, seconds=0.4, quick=[0]),
+    "spill":            Sweep(versions.spill_scenario,           minutes=0.2, seconds=0.5, quick=[0]),
     "requests":         Sweep(version_requests.scenario,         minutes=0.3, seconds=0.8),
     "versions-cluster": Sweep(versions.cluster_scenario,         minutes=0.3, seconds=3.2),
     "spill-cluster":    Sweep(versions.spill_cluster_scenario,   minutes=0.4, seconds=4),

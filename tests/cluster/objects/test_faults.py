@@ -101,7 +101,7 @@ async def test_two_broken_drives_are_tolerated(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", ["hung", "hung-stages", "hung-reads"])
-@pytest.mark.parametrize("lost", [(0, 1), (2, 5)])
+@pytest.mark.parametrize("lost", [(0, 1), pytest.param((2, 5), marks=pytest.mark.long)])
 async def test_two_hung_drives_are_tolerated(
     tmp_path: Path, mode: Mode, lost: tuple[int, int]
 ) -> None:
@@ -193,7 +193,7 @@ async def test_damaged_files_are_read_correctly_and_queued_for_repair(
 
 
 @pytest.mark.parametrize("mode", ["fine", "hung-read"])
-@pytest.mark.parametrize("size", [200_000, MI, 5 * MI])
+@pytest.mark.parametrize("size", [200_000, pytest.param(MI, marks=pytest.mark.long), 5 * MI])
 async def test_wrong_bytes_with_valid_checksums_are_detected(
     tmp_path: Path, size: int, mode: Mode
 ) -> None:

@@ -385,7 +385,10 @@ async def test_uploads_that_begin_together_on_two_nodes_share_one_quota(one, two
     assert (await used(one)).bytes <= 10 * MIB
 
 
-@pytest.mark.parametrize("seed", range(4))
+SEEDS = [0, 1, pytest.param(2, marks=pytest.mark.long), pytest.param(3, marks=pytest.mark.long)]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
 def test_parallel_uploads_that_fit_are_never_refused(seed):
     async def fill(one, two):
         bucket = await limited(one, Quota(bytes=12 * 700_000))
@@ -439,7 +442,7 @@ async def test_parts_from_before_the_quota_count_until_their_upload_ends(one, tw
     assert await used(one) == Usage()
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_the_usage_equals_a_listing_after_races_on_one_key(seed):
     rng = random.Random(seed)
 

@@ -28,7 +28,9 @@ async def put(cached, size):
     )
 
 
-@pytest.mark.parametrize("size", [66_001, MI, 4 * MI + 3, 9 * MI + 5])
+@pytest.mark.parametrize(
+    "size", [66_001, MI, 4 * MI + 3, pytest.param(9 * MI + 5, marks=pytest.mark.long)]
+)
 async def test_any_positions_are_rebuilt(tmp_path, size):
     async with open_cached(tmp_path) as cached:
         stored = await put(cached, size)

@@ -20,7 +20,7 @@ RARE = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seeds", [range(1000), pytest.param(range(1000, 3000), marks=pytest.mark.long)], ids=str
+    "seeds", [range(500), pytest.param(range(500, 3000), marks=pytest.mark.long)], ids=str
 )
 def test_thousands_of_faulty_histories_are_linearizable_and_lose_nothing(seeds):
     assert run(seeds) == (len(seeds), None)

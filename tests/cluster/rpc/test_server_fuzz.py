@@ -4,6 +4,7 @@ import string
 from random import Random
 
 import msgspec
+import pytest
 import trio
 
 from cluster.base.clock import HybridClock
@@ -106,8 +107,8 @@ async def fuzz(bench, seed):
         nursery.cancel_scope.cancel()
 
 
-async def test_no_rpc_crashes_a_node_with_a_real_drive(tmp_path):
-    for seed in range(3):
-        directory = tmp_path / str(seed)
-        directory.mkdir()
-        await fuzz(LocalBench(directory), seed)
+@pytest.mark.parametrize(
+    "seed", [0, pytest.param(1, marks=pytest.mark.long), pytest.param(2, marks=pytest.mark.long)]
+)
+async def test_no_rpc_crashes_a_node_with_a_real_drive(tmp_path, seed):
+    await fuzz(LocalBench(tmp_path), seed)

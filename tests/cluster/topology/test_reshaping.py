@@ -211,7 +211,7 @@ def run_seed(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [range(12), pytest.param(range(12, 400), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 400), marks=pytest.mark.long)])
 def test_no_step_lowers_the_tolerance(monkeypatch, seeds):
     monkeypatch.setattr(assignment, "POSITIONS_PER_DISK", 2)
     for seed in seeds:

@@ -215,7 +215,7 @@ def restore(directory):
         pass
 
 
-@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 40), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 40), marks=pytest.mark.long)])
 def test_all_rows_return_when_the_fault_has_passed(sample, tmp_path, seeds):
     kinds = [(tree, kind) for tree in ("head", "body") for kind in ("leaf", "overflow")]
     for seed in seeds:
@@ -361,7 +361,7 @@ def test_rowids_are_not_used_again_although_the_last_bodies_have_vanished(sample
         assert directory.last_body >= 400
 
 
-@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 100), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 100), marks=pytest.mark.long)])
 def test_a_commit_gets_past_many_damaged_pages(sample, tmp_path, seeds):
     inner = [page for _, path, _, page in sample[1] if path.count("/") > 1]
     for rng in map(Random, seeds):

@@ -179,7 +179,7 @@ def overwrite(path, offset, data):
         os.pwrite(file.fileno(), data, offset)
 
 
-SEEDS = [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 60))]
+SEEDS = [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 60))]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
