@@ -26,6 +26,7 @@ from tests.support.sim.run import simulate
 ROW = RowKey(b"row")
 
 
+@pytest.mark.long
 @pytest.mark.sim
 def test_writers_on_one_node_are_serialized_fairly():
     alone, many = contend(1, NODES[:1], seconds=1), contend(24, NODES[:1], seconds=2)
@@ -41,6 +42,7 @@ def test_writers_on_several_nodes_make_progress():
     assert len(seen.took) > 200
 
 
+@pytest.mark.long
 @pytest.mark.sim
 def test_clients_of_one_key_make_progress_on_slow_drives_and_networks():
     seen = contend(3, NODES, readers=3, slowness=50, seconds=20)

@@ -95,6 +95,7 @@ def test_a_get_fetches_only_the_shards_that_its_machine_lacks(slowdown, clients,
     run(work, mib * MI)
 
 
+@pytest.mark.long
 def test_readers_that_outnumber_the_buffers_do_not_evict_each_other():
     async def work(downloads):
         downloads.limit(10, 10, 10)
@@ -139,6 +140,7 @@ def test_a_shard_that_keeps_arriving_outlasts_all_timeouts():
     run(work, 4 * MI)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["hung drive", "dead peer"])
 def test_a_fault_is_passed_over_on_full_links(fault):
     async def work(downloads):

@@ -140,6 +140,7 @@ def test_a_gateway_that_is_slow_to_start_delays_no_revocation_and_no_stop():
     in_quiet_world(work)
 
 
+@pytest.mark.long
 def test_a_new_gateway_is_asked_the_recent_queries_only():
     """A process records for a watch only while it is asked, so it would miss the requests before the next query."""
 
@@ -176,6 +177,7 @@ def test_rpcs_to_other_nodes_do_not_make_a_delayed_rpc_a_duplicate():
     in_quiet_world(work)
 
 
+@pytest.mark.long
 def test_the_traffic_between_idle_nodes_does_not_grow_with_their_gateways():
     async def count_bytes(world):
         await trio.sleep(2)
@@ -220,6 +222,7 @@ def test_a_gateway_watches_the_peers_itself_while_its_storage_process_is_silent(
     in_quiet_world(work)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("delay", "heard_at"), [(10, lambda: 0), (60, trio.current_time)])
 def test_a_busy_gateway_is_kept_if_it_answers_late_or_sends_other_bytes(delay, heard_at):
     async def work(world, _):

@@ -195,6 +195,7 @@ def test_the_slowest_of_similar_disks_is_kept_although_buffers_hide_the_times_of
     run(work, attrs.evolve(SIX, links=attrs.evolve(SIX.links, window=2 * MI)))
 
 
+@pytest.mark.long
 def test_a_put_finishes_although_one_chunk_takes_minutes():
     async def work(world):
         world.network.limit(world.nodes[0], 40_000)

@@ -100,6 +100,7 @@ def test_near_data_is_read_before_local_parity_on_fast_links():
     run(work, Plan(nodes=6, links=LinkSettings(delay=0.0001, jitter=0.0002, bandwidth=1e9)))
 
 
+@pytest.mark.long
 def test_a_stream_from_distant_nodes_gets_several_chunks_in_each_round_trip():
     round_trip, chunks = 0.02, 9
 
@@ -123,6 +124,7 @@ def slow_disks(world, node, seconds):
         drive.faults.read_seconds = seconds
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("objects", [HEDGED, PLAIN], ids=["hedged", "not hedged"])
 def test_a_node_that_becomes_slow_does_not_make_reads_slow(objects):
     """Its pings are fast but its disks are slow, so reads are hedged and soon avoid it."""
@@ -157,6 +159,7 @@ def test_reads_prefer_remote_drives_to_a_slow_local_one():
     run(work)
 
 
+@pytest.mark.long
 def test_hedged_reads_stay_within_their_budget_when_all_drives_are_slow():
     async def work(world):
         await timed_reads(world, 20)

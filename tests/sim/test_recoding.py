@@ -382,6 +382,7 @@ async def slow_recoding(rng, trace):
         assert await read_all(world.store, bucket, b"key") == content(LARGE)
 
 
+@pytest.mark.long
 def test_a_change_ends_soon_after_the_last_outdated_body_has_gone_although_scans_are_slow():
     scan_seconds = 10
 

@@ -63,6 +63,7 @@ async def store_and_rest(world):
     return bucket
 
 
+@pytest.mark.long
 def test_an_idle_cluster_makes_few_rpcs_and_rarely_wakes(monkeypatch):
     """Most of what remains is the anti-entropy scan, which takes a page of each drive every minute."""
     rpcs = count_rpcs(monkeypatch)
@@ -120,6 +121,7 @@ def test_the_safety_net_makes_up_for_missed_wakeups(monkeypatch, fault):
     simulate(scripted_scenario(PLAN, fault, 1), seed=1, limit=SETTLE_SECONDS + 70)
 
 
+@pytest.mark.long
 def test_a_paused_first_node_plans_its_return_although_it_has_missed_its_absence():
     healing = HealingSettings(rebuild_node_seconds=10)
     plan = Plan(nodes=4, first_drives=8, healing=healing, grow_after_seconds=10)

@@ -100,5 +100,6 @@ async def stop_a_retirement(rng, trace):
         assert {one.drive for one in own_positions()} == kept
 
 
+@pytest.mark.long
 def test_a_node_whose_retirement_is_stopped_keeps_its_remaining_drives():
     simulate(stop_a_retirement, seed=1)

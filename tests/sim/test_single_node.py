@@ -11,6 +11,7 @@ from tests.support.sim.single_node import scenario
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
+@pytest.mark.long
 def test_the_same_seed_gives_the_same_trace():
     assert simulate(scenario, seed=1).digest == simulate(scenario, seed=1).digest
 

@@ -258,6 +258,7 @@ def test_a_client_can_continue_the_short_pages_of_every_listing():
     run(work, KEYS[:1], nodes=1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("size", "drives_asked"), [(10, 3), (20_000, 4)])
 def test_reads_that_queue_at_the_disks_are_spread_and_not_hedged(size, drives_asked):
     asked = Counter()

@@ -14,6 +14,7 @@ from tests.support.sim.content import content, put_request
 pytestmark = pytest.mark.sim
 
 
+@pytest.mark.long
 def test_a_node_yields_to_a_busy_client_of_another_node_but_not_to_a_light_one():
     async def work(world, bucket):
         switch, store = (

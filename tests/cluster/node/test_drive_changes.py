@@ -216,6 +216,7 @@ async def test_a_drive_is_drained_while_it_serves_and_then_removed(machine):
         assert await read_all(machine.node.store, bucket, b"large") == noise(300_000)
 
 
+@pytest.mark.long
 async def test_an_unused_drive_is_removed_at_once(machine):
     async with machine.running():
         machine.directory(7).mkdir()

@@ -13,6 +13,7 @@ from tests.support.objects.local_store import noise, open_store, put_request, re
 REQUESTS = 50
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [10, 100_000])
 async def test_the_objects_of_a_request_are_freed_when_it_ends(tmp_path, size):
     async with open_store(tmp_path) as local:

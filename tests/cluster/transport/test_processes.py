@@ -46,6 +46,7 @@ async def test_a_waiting_caller_notices_the_death_of_the_peer_process(prefer):
                 await call(transport)
 
 
+@pytest.mark.long
 @both_ways
 @in_time
 async def test_a_short_stop_is_a_delay_and_a_long_one_ends_the_connections(prefer, monkeypatch):
