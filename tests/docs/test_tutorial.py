@@ -44,7 +44,6 @@ def test_the_readme_says_how_to_run_the_tests():
     assert "`make test`" in (ROOT / "README.md").read_text()
 
 
-@pytest.mark.long
 def test_the_single_node_tutorial_works(clone):
     start, *others = TUTORIAL[:CLUSTER_BEGINS]
     environment = settings(STORECTL_NODE_LISTEN="127.0.0.1:0")

@@ -94,7 +94,6 @@ def test_s3fs(node):
     session("s3fs", node)
 
 
-@pytest.mark.long
 def test_aws_cli(node, tmp_path):
     keys = {
         "AWS_ACCESS_KEY_ID": node.access_key,
