@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from cluster.base.errors import QuorumError, StorageFullError
+from cluster.drives.drive import DriveError
 from cluster.erasure.profile import Profile
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.write import sharded_put
@@ -277,6 +278,26 @@ def test_a_body_of_several_chunks_is_recoded_from_its_shards_if_a_node_falls_sil
         assert (part.k, part.staged, took < 3) == (3, 0b011011, True)
         store = world.processes[world.nodes[0]].store
         await read(store, await store.get_bucket("sim"), size=size)
+
+    run(work, THREE)
+
+
+def test_a_body_that_is_recoded_avoids_the_drives_that_it_has_just_lost():
+    """They take the first stripe of each attempt, and stay in service."""
+
+    async def fail(*_):
+        raise DriveError("the shard cannot be completed")
+
+    def open_failing(open_stage, *args, **options):
+        stage = open_stage(*args, **options)
+        stage.close = fail
+        return stage
+
+    async def work(world):
+        for drive in world.drives_on(world.nodes[2]):
+            drive.open_stage = partial(open_failing, drive.open_stage)
+        _, part = await timed_put(world, 5 * MI)
+        assert (part.k, part.staged) == (3, 0b011011)
 
     run(work, THREE)
 

@@ -29,7 +29,7 @@ from cluster.erasure.rotation import rotate_codec
 from cluster.erasure.shard_format import ShardHeader, digest_root, stripe_digest
 from cluster.layout.document import Layout
 from cluster.layout.partitions import Code
-from cluster.layout.position_set import PositionSet
+from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.admission import Ticket
 from cluster.objects.buffers import Lease
@@ -63,6 +63,7 @@ class _BodyWrite:
     on_closing: Callable[[], None]
     on_received: _OnReceived = None
     is_read_back: bool = False  # the source reads the shards of an earlier attempt
+    left_out: PositionSet = NO_POSITIONS  # the positions to which that attempt has written no shard
     hashed_bytes: int = 0  # how much of the body the digests of the request have seen
 
 
@@ -156,7 +157,11 @@ async def _store(write: _BodyWrite, head: bytes | bytearray) -> tuple[Part, Body
     request = write.request
     partition = context.partition_for(write.ref.row)
     choice = TargetChoice(
-        context, partition, request.source.size_hint, needs_all_drives=request.needs_all_drives
+        context,
+        partition,
+        request.source.size_hint,
+        needs_all_drives=request.needs_all_drives,
+        left_out=write.left_out,
     )
     target = choice.first()
     intake = Intake(write.ticket, request.source, head, context.settings.client_seconds)
@@ -337,6 +342,7 @@ class _Attempt:
         try:
             with self._context.wait_meter:
                 staged = await self.staging.close(digests)
+            write.left_out = PositionSet.first(self._codec.n) - staged
             part = replace(part, staged=staged.bitmap)
             in_place = await follow_moves(self._context, self._ref, part, self._target)
         except BaseException:

@@ -41,8 +41,13 @@ class TargetChoice:
         size: int | None = 0,
         *,
         needs_all_drives: bool = False,
+        left_out: PositionSet = NO_POSITIONS,
     ) -> None:
-        """Prepares the choice for a body of `size` bytes (None if unknown). See PutRequest.needs_all_drives."""
+        """Prepares the choice for a body of `size` bytes (None if unknown). See PutRequest.needs_all_drives.
+
+        If the body is stored for the second time, `left_out` has the positions that it lacked. They count as slow.
+        """
+        self._left_out = left_out
         self._needs_all_drives = needs_all_drives
         self._waits_for_slow = needs_all_drives
         self._context = context
@@ -186,7 +191,7 @@ class TargetChoice:
 
     def _find_slow(self) -> PositionSet:
         """Returns the positions whose drives are known to be slow, or were dropped as slow in the last attempt."""
-        slow = NO_POSITIONS if self._failed is None else self._failed.slow
+        slow = self._left_out if self._failed is None else self._left_out | self._failed.slow
         slow_drives = self._context.write_monitor.slow_drives.find(trio.current_time())
         if slow_drives:
             slow |= PositionSet.of(
