@@ -1,12 +1,12 @@
 """Ordinary accidents of operators, machines and clients. Each raises an error if the store handles it wrongly."""
 
 import signal
-import subprocess
 import time
 
 from cli import exits
 from cli.chaos import faults
 from cli.demo.local_cluster import start_cluster
+from cluster.state.directory import StateDirectory
 from tests.support.load.hostile import HOSTILE_CALLERS, Target, prepare
 
 OUTAGE_SECONDS = 20
@@ -47,20 +47,27 @@ def boot_without_disk(cluster, drive):
     faults.return_drive(drive.directory)
 
 
-def misspell_path(_, drive):
-    """Starts a node with a wrong path to its drives, which it must refuse, and then with the right one."""
+def misspell_path(cluster, drive):
+    """Starts a node with a wrong path to its drives, and then with the right one.
+
+    The node must refuse to start, unless it has a drive from `drive replace`, which it finds without being told.
+    """
     node = drive.node
     _stop(node)
+    knows_a_drive = bool(StateDirectory(node.state).read_record().added)
     node.drive_prefix = "drvie"
     try:
         node.start()
-        assert node.process.wait(_REFUSAL_SECONDS) == exits.CONFIG, node.log.read_text()
-    except subprocess.TimeoutExpired:
-        _stop(node)
-        raise
+        if knows_a_drive:
+            assert cluster.wait(lambda _: node.is_ready()), "it does not serve with that drive"
+        else:
+            assert node.process.wait(_REFUSAL_SECONDS) == exits.CONFIG, node.log.read_text()
     finally:
+        _stop(node)
         node.drive_prefix = "drive"
         node.start()
+    created = list(node.directory.glob("drvie*"))
+    assert not created, f"the node has created {created}"
 
 
 def run_hostile_callers(cluster, node):
