@@ -13,7 +13,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cli.serve.supervisor import find_children
+from cluster.drives.drive import UNLIMITED
 from cluster.engine.index.sqlite import INDEX_FILE
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
+from cluster.engine.local.index_damage.journal_tasks import is_too_long
 from cluster.engine.local.shards.files import SET_ASIDE
 
 MIB = 1 << 20
@@ -142,7 +145,8 @@ def disk_use(*directories: Path) -> dict[str, float]:
     """Adds up the sizes of the shard files, and of the other files: indexes, state directories and audit logs.
 
     Shard files include the corrupt ones that were set aside. The contents of the other files exclude the space that is
-    kept for reuse: write-ahead logs and free pages.
+    kept for reuse: write-ahead logs and free pages. A journal counts only if its rewrite is overdue, because one cycle
+    of its growth lasts about as long as a soak.
     """
     sizes = {"shards (MiB)": 0.0, "other files (MiB)": 0.0, "their contents (MiB)": 0.0}
     for parent, _, names in itertools.chain(*map(os.walk, directories)):
@@ -150,10 +154,15 @@ def disk_use(*directories: Path) -> dict[str, float]:
             with contextlib.suppress(OSError):  # it was deleted meanwhile
                 if "/shards/" in parent or path.parent.name == SET_ASIDE:
                     sizes["shards (MiB)"] += path.stat().st_size / MIB
-                else:
+                elif path.name != JOURNAL_FILE or _is_overdue(path):
                     sizes["other files (MiB)"] += path.stat().st_size / MIB
                     sizes["their contents (MiB)"] += _content_bytes(path) / MIB
     return sizes
+
+
+def _is_overdue(journal):
+    index_bytes = journal.with_name(INDEX_FILE).stat().st_size
+    return is_too_long(journal.stat().st_size, index_bytes, UNLIMITED, is_short=False)
 
 
 def _content_bytes(path):

@@ -32,3 +32,10 @@ def test_the_contents_of_an_index_are_its_rows_and_not_the_peak_of_its_size(tmp_
         sizes = disk_use(tmp_path)
     assert sizes["other files (MiB)"] > 6
     assert sizes["their contents (MiB)"] == pytest.approx(1, abs=0.1)
+
+
+@pytest.mark.parametrize(("journal_mib", "counted_mib"), [(9, 1), (11, 12)])
+def test_a_journal_counts_once_it_should_have_been_rewritten(tmp_path, journal_mib, counted_mib):
+    (tmp_path / "meta.db").write_bytes(bytes(1 << 20))
+    (tmp_path / "journal").write_bytes(bytes(journal_mib << 20))
+    assert disk_use(tmp_path)["other files (MiB)"] == counted_mib
