@@ -6,18 +6,14 @@ the method, and is generated from the verdicts that these tests check.
 
 import contextlib
 import functools
-import re
 
 import pytest
 
-from tests.support.checkout import ROOT
 from tests.support.disks.sweep.specimen import Moment, new_specimen
 from tests.support.disks.sweep.targets import CLUSTER, NODE, TARGETS, Fault, PageTarget
 from tests.support.disks.sweep.trial import REPORTS, Trial
-from tests.support.disks.sweep.verdicts import NEVER_WRITTEN, NOT_SWEPT, deviations_of
+from tests.support.disks.sweep.verdicts import KNOWN_FILES, NEVER_WRITTEN, deviations_of
 
-FORMATS = ROOT / "docs/formats"
-KNOWN_FILES = {target.file.partition("/")[0] for target in TARGETS}.union(*NOT_SWEPT.values())
 CELLS = [
     pytest.param(target, fault, id=f"{target.name}-{fault}")
     for target in TARGETS
@@ -77,11 +73,3 @@ def test_every_existing_kind_of_file_and_page_is_known(specimen_of, shape):
     assert files - KNOWN_FILES == {"lost+found"}
     swept = {(one.tree, one.role) for one in TARGETS if isinstance(one, PageTarget)}
     assert {(page.tree, page.role) for page in specimen.pages} - swept == set()
-
-
-@pytest.mark.parametrize("page", ["README.md", "state-directory.md"])
-def test_every_documented_file_is_known(page):
-    tables = re.findall(r"\| File \| Content \|\n((?:\|.*\n)+)", (FORMATS / page).read_text())
-    assert tables
-    names = "".join(line.split("|")[1] for line in "".join(tables).splitlines())
-    assert set(re.findall(r"`([^`/]+)[^`]*`", names)) - KNOWN_FILES == set()

@@ -140,7 +140,9 @@ DEVIATIONS = (
 # The files that have no row, by the reason for that.
 NOT_SWEPT = {
     "They have no content.": ("lock", "admin.sock", "import", "written-by-root"),
-    "They exist only beside the files of an imported MinIO.": ("import.json", "import-report.jsonl"),
+    "They exist only beside the files of an imported MinIO.": (
+        "import.json", "import-report.jsonl", "imported-volume.json", "added-from-minio", "begun-from-minio",
+    ),
     "They are another name, or another copy, of a file in the table.": ("meta.db-log", "format.json.1"),
     "The node never reads them.": (
         "damaged", "former-index", "node-key.old", "former", "former-2", "missing-objects.jsonl",
@@ -160,6 +162,7 @@ NOT_SWEPT = {
         "past-roots", "cluster-secrets",
     ),
 }  # fmt: skip
+KNOWN_FILES = {target.file.partition("/")[0] for target in TARGETS}.union(*NOT_SWEPT.values())
 
 
 def deviations_of(target: Target, fault: Fault) -> list[Deviation]:
