@@ -10,6 +10,7 @@ from pathlib import Path
 
 import apsw
 
+from cluster.base.ids import NO_DATA_ID
 from cluster.engine.index.sqlite import INDEX_FILE, Index
 from cluster.engine.local.index_damage.former_indexes import find_former_indexes
 from cluster.engine.local.index_damage.pages.detachments import DETACHMENTS, decode_detachments
@@ -18,6 +19,7 @@ from tests.support.e2e.live_index import read_live_index
 
 # Pages that have been cut out of a tree are never used again (ADR 84).
 _HARMLESS = re.compile(r"ok|\*\*\* in database main \*\*\*|Page \d+: never used")
+_MAX_SHARDS = 10_000  # more than any specimen has
 # What all drives of a partition have in common.
 _SHARED = {
     "live rows": "SELECT row, bytes FROM head WHERE flags & 2",
@@ -69,6 +71,14 @@ def keeps_pages(drive: Path) -> bool:
     """Returns whether a drive in use has yet to release pages that it has cut out, or an index that it has replaced."""
     detached = read_live_index(drive, lambda index: decode_detachments(index.value(DETACHMENTS)))
     return bool(detached or find_former_indexes(drive))
+
+
+def list_intact_shards(drive: Path) -> set[tuple[bytes, int]]:
+    """Returns the data id and the position of each intact shard that has a row. The drive may be in use."""
+    checked = read_live_index(
+        drive, lambda index: index.check_shards(NO_DATA_ID, None, _MAX_SHARDS)
+    )
+    return {(shard.data_id, shard.position) for shard, is_intact in checked if is_intact}
 
 
 def _find_index(drive: Path) -> Path:

@@ -15,6 +15,7 @@ from tests.support.disks.sweep.inspection import (
     find_damage,
     has_caught_up,
     keeps_pages,
+    list_intact_shards,
 )
 from tests.support.disks.sweep.specimen import Specimen
 from tests.support.disks.sweep.targets import (
@@ -25,6 +26,7 @@ from tests.support.disks.sweep.targets import (
     SINGLE,
     WRITE_FAULTS,
     Fault,
+    PageTarget,
     Target,
 )
 from tests.support.waiting import block_until
@@ -63,6 +65,8 @@ class Trial:
         self._findings: dict[Finding, str] = {}
         specimen.restore(target.moment)
         self._shards = {path: path.read_bytes() for path in specimen.drive.path.glob(SHARD_FILES)}
+        is_last_copy = target.shape == LAST_COPY
+        self._shard_rows = list_intact_shards(specimen.drive.path) if is_last_copy else set()
 
     def run(self, fault: Fault) -> dict[Finding, str]:
         """Returns the findings, each with its evidence."""
@@ -119,7 +123,8 @@ class Trial:
                 AdminError, AssertionError, OSError
             ):  # the drive may be out of service
                 store.scrub(self._specimen.drive, seconds=20)
-            if others and any(defect.kind == DefectKind.GONE for defect in defects):
+            is_written = any(defect.kind == DefectKind.GONE for defect in defects)
+            if others and is_written and not self._is_page_rebuilt():
                 self._findings[Finding.DESTROYED] = "the sector was written"
             if fault in PASSING_FAULTS:
                 self._end(defects)
@@ -128,6 +133,12 @@ class Trial:
         with self._observing(Finding.REQUEST_FAILED):
             store.wait_healthy()
             self._specimen.write()
+
+    def _is_page_rebuilt(self) -> bool:
+        """Returns whether the page has held rows of shards, and the drive has restored all of them from their files."""
+        if not isinstance(self._target, PageTarget) or self._target.tree != "shard":
+            return False
+        return self._shard_rows <= list_intact_shards(self._specimen.drive.path)
 
     def _has_started(self) -> bool:
         is_held_up = any(text in self._store.log() for text in ("IndexPageLost", "NodeWaits"))
