@@ -99,13 +99,14 @@ async def test_an_added_directory_is_found_although_the_start_arguments_omit_it(
     new.mkdir()
     async with machine.running():
         machine.pull(3, put_in=False)
-        drive = (await machine.tell("/drive/replace", old=str(machine.directory(3)), new=str(new)))[
-            "drive"
-        ]
+        done = await machine.tell("/drive/replace", old=str(machine.directory(3)), new=str(new))
+    drive = done["drive"]
     async with machine.running():
         await machine.wait_for_vote(drive)
         assert (await machine.row(drive))["path"] == str(new)
-        # It can be replaced too, which removes the record of its directory.
+        # While the node removes the old drive, it refuses to use that drive's directory again.
+        await wait_until_removed(machine, done["old"])
+        # The new drive can be replaced too, which removes the record of its directory.
         lose_directory(new)
         machine.directory(3).mkdir()
         await machine.tell("/drive/replace", old=drive[:8], new=str(machine.directory(3)))
