@@ -45,7 +45,7 @@ def test_only_the_guide_to_upgrades_speaks_of_levels_ballots_or_earlier_versions
     guides = {page for pattern in patterns for page in ROOT.glob(pattern)}
     history = re.compile(
         r"feature\s+level|\blevel\s+\d|ballot"
-        r"|\b(?<!latest release is \[)(?:versions?|storectl|before|from|of|since|with)\s+1\.\d\b",
+        r"|\b(?:versions?|storectl|before|from|of|since|with)\s+1\.\d\b",
         re.IGNORECASE,
     )
     found = [
