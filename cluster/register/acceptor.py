@@ -110,6 +110,7 @@ class WriteRow(_Decision, frozen=True):
     superseded: tuple[Version, ...]
     names_data: bool  # whether the new or the replaced state refers to shards
     brings_outdated: bool  # whether it brings a body that is to be recoded
+    left_out: int = 0  # a bitmap of the other positions whose shards the writer has not stored
 
 
 class MarkChosen(_Decision, frozen=True):
@@ -317,6 +318,7 @@ class Acceptor:
             superseded=_superseded(held, message.state) if held_names_data else (),
             names_data=held_names_data or stored.names_data,
             brings_outdated=bool(outdated),
+            left_out=_find_left_out(holding, parts),
         )
 
     def _has_former_code(self, row: RowKey, outdated: Iterable[Part]) -> bool:
@@ -487,6 +489,15 @@ def _own_parts(holding: Holding, parts: Iterable[Part]) -> tuple[Part, ...]:
     """
     position = holding.position
     return tuple(part for part in parts if part.shared is None and position < part.k + part.m)
+
+
+def _find_left_out(holding: Holding, parts: Iterable[Part]) -> int:
+    """Returns the bitmap of the other positions that had no shard of some part when it was committed."""
+    left_out = 0
+    for part in parts:
+        all_positions = (1 << (part.k + part.m)) - 1
+        left_out |= all_positions & ~part.staged
+    return left_out & ~(1 << holding.position)
 
 
 def _new_parts(

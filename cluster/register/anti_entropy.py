@@ -145,7 +145,8 @@ class ListHints(Wire, frozen=True, kw_only=True, tag=17):
 
     Only rows that are known to be chosen are returned. The other drive is named by its `position` or, if `drive` is
     given, by its id, from which the receiver finds its position in the partition of each row. The range must cover only
-    one key space, because the same drive has a different position in the system set.
+    one key space, because the same drive has a different position in the system set. The reply is Failed if the page is
+    empty only because a crash has left the outcome of a write unknown.
     """
 
     position: WirePosition  # index among the drives that hold these registers

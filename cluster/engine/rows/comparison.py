@@ -153,7 +153,9 @@ class RowComparison:
         if isinstance(request, Sync):
             return self._sync(request, reply)
         if isinstance(request, ListHints):
-            return self._rows.hints.show(request, holdings, reply, self._note_undecided)
+            return self._rows.hints.show(
+                request, holdings, reply, self._note_undecided, self._is_in_doubt
+            )
         return self._pages.show(request, holdings, reply)
 
     def _find_refusal(self, request: AntiEntropyRequest) -> Reply | None:
@@ -268,6 +270,12 @@ class RowComparison:
         if stored.row not in undecided and self._is_still_undecided(stored.row, stored.ballot):
             undecided.add(stored.row, stored.ballot, trio.current_time())
             self._rows.on_activity()
+
+    def _is_in_doubt(self, row: RowKey) -> bool:
+        """Returns whether a row waits for a quorum read, which one of a deleted bucket never gets."""
+        if bucket_of(row) in self._acceptor.control.dead:
+            return False
+        return self._rows.undecided.is_in_doubt(row, trio.current_time())
 
     def _is_still_undecided(self, key: RowKey, ballot: Ballot) -> bool:
         """Returns whether a stored row is still undecided at `ballot`, taking cached changes into account."""

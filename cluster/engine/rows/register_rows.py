@@ -343,7 +343,7 @@ class RegisterRows:
         if register.chosen:
             self._on_chosen_write(key, row, write)
         else:
-            self.undecided.add(key, register.ballot, trio.current_time())
+            self.undecided.add(key, register.ballot, trio.current_time(), is_new=True)
         self.missing.drop_up_to(key, register.ballot)
         self.cache.put_again(key, row, len(encoded) + sum(map(len, row.body_data.values())))
         self._commits.schedule()
@@ -394,6 +394,9 @@ class RegisterRows:
             self._update_uploads(key, row, old, register.state)
         if write.brings_outdated:
             self.outdated.note_arrival()
+        if write.left_out:
+            # These hints become durable with the state, because the writer may die before it sends its own (I37).
+            self.hints.put(key, write.left_out)
         # These are the parts whose shards the drive may lack.
         for part in write.repair:
             batch.repair_if_absent[part.data_id, write.holding.position] = owner_row(key)

@@ -133,7 +133,7 @@ async def find_missed_rows(
 
     Writes whose hybrid time in milliseconds is in `ignored` do not count. Neither do the hints of a peer that has left
     the row's partition: it hears of no more deletions, so it may name a row that no drive needs. Raises
-    UnavailableError if a drive does not respond.
+    UnavailableError if a drive does not respond, or has yet to learn the outcome of a hinted write.
     """
     cursors = [(peer, span_of(copier.key_space)[0]) for peer in peers]
     while cursors:
@@ -143,7 +143,9 @@ async def find_missed_rows(
         pages = await list_hints(copier, drive.drive_id, asked)
         for (peer, _), page in zip(asked, pages, strict=True):
             if page is None:
-                raise UnavailableError(f"drive {peer.drive_id.hex()[:8]} does not answer")
+                raise UnavailableError(
+                    f"drive {peer.drive_id.hex()[:8]} cannot tell yet which writes the others have missed"
+                )
             missed = [
                 row
                 for row in page.rows

@@ -1,16 +1,25 @@
 """A drive that missed or lost a row gets it from the other drives."""
 
+from functools import partial
+
 import pytest
 import trio
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
+from cluster.base.errors import UnavailableError
 from cluster.base.ids import RowKey
 from cluster.engine.rows.queues.undecided_rows import UNDECIDED_SECONDS
-from cluster.healing.anti_entropy.missing_rows import FilledRows, deliver_hints, fill_missing_rows
+from cluster.healing.anti_entropy.missing_rows import (
+    FilledRows,
+    deliver_hints,
+    fill_missing_rows,
+    find_missed_rows,
+)
 from cluster.healing.anti_entropy.pages import ScannedPage
 from cluster.healing.anti_entropy.scan import compare_rows
 from cluster.layout.partitions import KeySpace
+from cluster.objects.stop_notices import SETTLE_SECONDS
 from cluster.register.anti_entropy import (
     DropHints,
     GetBallots,
@@ -21,7 +30,8 @@ from cluster.register.anti_entropy import (
 )
 from cluster.register.keys import system_row
 from cluster.register.messages import Accepted, Done, Learn, NotVoting, Query, Value
-from tests.support.drives.benches import accept, live
+from cluster.register.records import KeyState
+from tests.support.drives.benches import accept, live, version
 from tests.support.healing.world import world
 
 
@@ -225,6 +235,45 @@ async def test_a_hint_about_a_row_that_a_crash_left_undecided_is_soon_of_use_aga
         await deliver_hints(w.copier, w.drives[3], [w.drives[0]], {})
         await fill_missing_rows(w.copier, w.drives[3])
         assert (await w.held(3)).register.ballot >= ballot
+
+
+async def accept_without_last_shard(w):
+    """Lets all drives but the last accept a body that has left it out. The writer dies before it sends any LEARN."""
+    ballot = w.clock.tick()
+    part = replace(await w.stage(drives=range(3)), intro=ballot)
+    state = KeyState(versions=(version(ballot, parts=(part,)),))
+    for position in range(3):
+        assert isinstance(await w.ask(position, accept(ballot, state, w.ref().row)), Accepted)
+    return ballot
+
+
+async def test_a_drive_that_a_write_left_out_has_hints_although_the_writer_dies(autojump_clock):
+    async with world() as w:
+        ballot = await accept_without_last_shard(w)
+        await w.learn(
+            0, ballot
+        )  # the writer names the drives that have missed the write only later
+        assert await find_missed_rows(w.copier, w.drives[3], w.drives[:1]) == [w.ref().row]
+        assert not await find_missed_rows(w.copier, w.drives[2], w.drives[:1])
+
+
+@pytest.mark.parametrize("is_reopened", [False, True])
+async def test_no_drive_is_called_complete_while_a_write_that_left_it_out_is_undecided(
+    autojump_clock, is_reopened
+):
+    async with world() as w:
+        await accept_without_last_shard(w)
+        find_missed = partial(find_missed_rows, w.copier, w.drives[3], w.drives[:1])
+        if is_reopened:
+            w.drives[0].crash()
+        else:
+            assert not await find_missed()  # a write that is under way holds up no check
+            await trio.sleep(SETTLE_SECONDS)
+        with pytest.raises(UnavailableError):
+            await find_missed()
+        await trio.sleep(UNDECIDED_SECONDS)
+        assert await fill_missing_rows(w.copier, w.drives[0]) == FilledRows(brought=1)
+        assert await find_missed() == [w.ref().row]
 
 
 async def test_a_row_that_was_settled_meanwhile_is_not_queried_forever(autojump_clock):

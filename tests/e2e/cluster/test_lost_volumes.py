@@ -392,6 +392,20 @@ def test_a_disk_is_not_replaced_while_an_object_needs_it(nodes, is_new):
 
 
 @pytest.mark.long
+def test_a_disk_is_not_replaced_if_all_nodes_died_just_after_a_write_that_needs_it(nodes):
+    first, second, node = nodes
+    second.kill()
+    block_until(lambda: ask(first, "PUT", "/bucket/late", BODY)[0] == 200)
+    for writer in first, node:
+        writer.kill()
+        use_default(writer)
+        swap(writer, "drive2")
+    start(*nodes)
+    refused = node.storectl("drive", "replace", str(node.drive(2)), "--yes", "--no-wait")
+    assert "some objects may need" in " ".join(refused.stderr.split())
+
+
+@pytest.mark.long
 def test_a_volume_is_not_filled_while_an_object_needs_the_disk_that_was_there(nodes):
     first, second, node = nodes
     first.storectl("heal", "pause")

@@ -56,11 +56,13 @@ class HintedHandoff:
         holdings: Holdings,
         reply: ReplyTo,
         on_undecided: Callable[[RowAt], None],
+        is_in_doubt: Callable[[RowKey], bool],
     ) -> Withdraw | None:
         """Replies with a page of the rows that one drive has missed.
 
-        A hinted row may lack the chosen flag if it was rewritten just before a crash. Such a row is passed to
-        `on_undecided`, because its hint can be neither delivered nor dropped until a quorum has resolved it.
+        A hinted row may lack the chosen flag if it was written just before a crash. Such a row is passed to
+        `on_undecided`, because its hint can be neither delivered nor dropped until a quorum has resolved it. While it
+        `is_in_doubt`, the reply is Failed instead of an empty page, which would say that the drive has missed nothing.
         """
         if self.is_empty:
             reply(RowPage([], None))
@@ -78,7 +80,10 @@ class HintedHandoff:
                     self.put(key, 0)
             for row in hints.undecided:
                 on_undecided(row)
-            reply(hints.page)
+            if not hints.page.rows and any(is_in_doubt(hint.row) for hint in hints.undecided):
+                reply(Failed("the outcome of a write that the drive has missed is not known yet"))
+            else:
+                reply(hints.page)
 
         return self._reads.submit_scan(partial(_find_hints, request, holdings), on_read)
 
