@@ -26,7 +26,7 @@ from cluster.layout.members import DriveEntry
 from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
-from cluster.topology.changes.drive_list import replace_everywhere
+from cluster.topology.changes.drive_list import is_retiring, replace_everywhere
 from cluster.topology.changes.positions import (
     PositionRef,
     find_positions,
@@ -214,7 +214,9 @@ async def _choose_new(
     drive. Raises ConfigError and NotFoundError.
     """
     me = node.core.me
-    candidates = [drive for drive in drives if drive.role == "free" and drive.ref != failed.ref]
+    # A replaced drive has no position either, in the moment before its node removes it.
+    staying = [drive for drive in drives if not is_retiring(node.layout, drive.ref.drive)]
+    candidates = [drive for drive in staying if drive.role == "free" and drive.ref != failed.ref]
     if new and not new.startswith("/"):
         unused = find_known_drive(candidates, new, me)
         await _check_unused(node, unused)

@@ -99,14 +99,13 @@ async def test_an_added_directory_is_found_although_the_start_arguments_omit_it(
     new.mkdir()
     async with machine.running():
         machine.pull(3, put_in=False)
-        done = await machine.tell("/drive/replace", old=str(machine.directory(3)), new=str(new))
-    drive = done["drive"]
+        drive = (await machine.tell("/drive/replace", old=str(machine.directory(3)), new=str(new)))[
+            "drive"
+        ]
     async with machine.running():
         await machine.wait_for_vote(drive)
         assert (await machine.row(drive))["path"] == str(new)
-        # While the node removes the old drive, it refuses to use that drive's directory again.
-        await wait_until_removed(machine, done["old"])
-        # The new drive can be replaced too, which removes the record of its directory.
+        # It can be replaced too, which removes the record of its directory.
         lose_directory(new)
         machine.directory(3).mkdir()
         await machine.tell("/drive/replace", old=drive[:8], new=str(machine.directory(3)))
