@@ -34,7 +34,7 @@ from cluster.register.anti_entropy import RowAt
 from cluster.register.changes import DropChanges
 from cluster.register.counts import count_register
 from cluster.register.holdings import DriveRole
-from cluster.register.keys import is_object, is_part, owner_row
+from cluster.register.keys import AFTER_SYSTEM, is_object, is_part, owner_row
 from cluster.register.messages import (
     CHANGES,
     CHOSEN,
@@ -436,6 +436,9 @@ class RegisterRows:
             row.flag_seq = self._commits.seq
         else:
             self.chosen_flags.add(key, row)
+            if key < AFTER_SYSTEM:
+                # After a crash, a row without the flag is unreadable without an accept quorum. Every start needs these.
+                self.chosen_flags.write()
         self.missing.drop_up_to(key, register.ballot)
         self.undecided.drop(key)
         self.superseded.discard_replaced(key, row, register)

@@ -6,7 +6,8 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import BucketId, UploadId
 from cluster.drives.drive import VOTING, DriveState
-from cluster.register.keys import object_row
+from cluster.register.anti_entropy import RaiseFloor
+from cluster.register.keys import object_row, system_row
 from cluster.register.messages import (
     Accepted,
     Body,
@@ -303,6 +304,20 @@ async def test_concurrent_writes_to_many_rows_do_not_interfere(bench):
         for number, row in enumerate(rows):
             value = await expect(drive, query(row, bodies=True), Value)
             assert value.bodies == {BodyId(b"%016d" % number): row}
+
+
+async def test_the_chosen_flag_of_a_system_row_is_stored_at_once(bench):
+    """Without the flag, a read of the layout needs an accept quorum, and no node could start with fewer drives."""
+    ballot = at(bench, 1)
+    row = system_row(b"name")
+    async with bench.open() as drive:
+        await expect(drive, accept(ballot, live(ballot), row), Accepted)
+        await expect(drive, learn(ballot, row), Done)
+        # This waits for a commit, but does not add pending flags to it.
+        await expect(drive, RaiseFloor(floor=ballot, epoch=1), Done)
+        bench.crash()
+    async with bench.open() as drive:
+        assert (await ask(drive, query(row))).register.chosen
 
 
 async def test_a_drive_that_drops_its_caches_keeps_its_promises_and_rows(bench):
