@@ -111,6 +111,9 @@ class ScrubStatus(msgspec.Struct, frozen=True, array_like=True):
     is_window_too_short: bool = False
 
 
+SAMPLED_HINTS = 1024  # for one status
+
+
 class Backlog(msgspec.Struct, frozen=True, array_like=True):
     """What a drive's hints, repair queue and garbage concern. Times are hybrid times in milliseconds."""
 
@@ -124,6 +127,11 @@ class Backlog(msgspec.Struct, frozen=True, array_like=True):
     # The drives for which a sample of the hints are, each with the time of the oldest write that it has missed.
     behind: Mapping[DriveId, Uint63] = {}
     garbage_bytes: Uint63 | None = None  # an estimate, which is only displayed
+
+    @property
+    def names_all_behind(self) -> bool:
+        """Whether the sample has included all hints, so that no drive outside `behind` has one."""
+        return bool(self.behind) and self.hints <= SAMPLED_HINTS
 
 
 class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):

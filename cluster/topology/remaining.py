@@ -110,11 +110,12 @@ def _find_lacking(
     counts = zip(drives, count_missing_shards(layout, drives), strict=True)
     lacking = {drive.drive for drive, missing in counts if missing != 0 or drive.lost_ranges}
     # A hint means that some drive missed rows, and may lack shards without knowing it. A status names the drives of
-    # only a sample of the hints. The others may be for any peer, unless a peer that is down explains them.
-    with_hints = {drive.drive for drive in drives if drive.holds_hints}
-    lacking.update(*(drive.backlog.behind for drive in drives if drive.holds_hints))
+    # only a sample of the hints. Any others may be for any peer, unless a peer that is down explains them.
+    with_hints = [drive for drive in drives if drive.holds_hints]
+    lacking.update(*(drive.backlog.behind for drive in with_hints))
+    with_other_hints = {drive.drive for drive in with_hints if not drive.backlog.names_all_behind}
     groups = [
         {position.drive for position in partition.positions} for partition in layout.representatives
     ]
-    unexplained = with_hints.difference(*(group for group in groups if group & down))
+    unexplained = with_other_hints.difference(*(group for group in groups if group & down))
     return lacking.union(*(group for group in groups if group & unexplained))

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cluster.drives.drive import Backlog
+from cluster.drives.drive import SAMPLED_HINTS, Backlog
 from cluster.topology.remaining import remaining_tolerance
 from tests.support.topology.drive_reports import ACTIVE, FULL, LAYOUT, MISSING, status
 from tests.support.topology.layouts import make_layout
@@ -70,6 +70,13 @@ def test_hints_for_an_absent_drive_do_not_count_against_other_partitions(down, w
 def test_a_drive_that_is_behind_counts_while_another_is_down():
     hinting = replace(status(0, hints=True), backlog=Backlog(behind={status(2).drive: 1}))
     assert remaining_tolerance(LAYOUT, drives(d0=hinting, d1=status(1, MISSING))).read_drives == 0
+
+
+@pytest.mark.parametrize(("hints", "reads"), [(SAMPLED_HINTS, 1), (SAMPLED_HINTS + 1, None)])
+def test_only_the_drive_that_is_behind_counts_if_all_hints_were_sampled(hints, reads):
+    backlog = Backlog(hints=hints, behind={status(2).drive: 1})
+    hinting = replace(status(0, hints=True), backlog=backlog)
+    assert remaining_tolerance(LAYOUT, drives(d0=hinting)).read_drives == reads
 
 
 def test_a_full_set_counts_for_reads_and_its_writes_fail():

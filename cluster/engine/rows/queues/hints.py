@@ -6,6 +6,7 @@ from functools import partial
 import msgspec
 
 from cluster.base.ids import DriveId, RowKey
+from cluster.drives.drive import SAMPLED_HINTS
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import IndexReads
@@ -17,8 +18,7 @@ from cluster.register.holdings import Holdings
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import CHOSEN, Done, Failed, ReplyTo, Withdraw
 
-_SAMPLED_HINTS = 1024  # for one status
-_DATED_HINTS = 4  # for each drive, of these
+_DATED_HINTS = 4  # for each drive, of the sampled ones
 
 
 class _FoundHints(msgspec.Struct, frozen=True):
@@ -125,7 +125,7 @@ def find_hinted_drives(index: IndexReads, holdings: Holdings) -> dict[DriveId, i
 
     That is a hybrid time in milliseconds, estimated from a few rows, or 0 if these are corrupt. The call blocks.
     """
-    hints = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS))
+    hints = dict(index.hints_after(AFTER_SYSTEM, None, SAMPLED_HINTS))
     layout = holdings.layout
     missed: dict[DriveId, list[RowKey]] = {}
     for row in index.flags_of(list(hints)):
