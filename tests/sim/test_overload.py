@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from cluster.engine.rows.register_rows import RegisterRows
 from cluster.node.recent_writes import RecentWrites
 from cluster.objects.write.staging import Staging
 from tests.sim.overload import MI, Load, draw_load, overload
@@ -56,12 +57,31 @@ def test_a_put_that_waits_only_for_its_quorum_is_caught():
         assert 5 in overload(Load(size=200_000, seconds=1)).shards
 
 
+LATE_RECORDS = Load(size=200_000, clients=4, slow_commits=True)
+
+
+def without_reports_of_writers():
+    return edited(RecentWrites.apply, "list(map(correct, drives))", "drives")
+
+
+def without_hints_in_accepts():
+    """Makes the drives store hints only when the writer sends them, as those of version 1.3 do during an upgrade."""
+    return edited(RegisterRows._write_dependents, "if write.left_out:", "if False:")
+
+
 @long
-def test_a_status_that_asks_only_the_drives_is_caught():
-    load = Load(size=200_000, clients=4, slow_commits=True)
-    assert 5 in overload(load).shards
+@pytest.mark.parametrize("mutant", [without_reports_of_writers, without_hints_in_accepts])
+def test_the_status_learns_of_a_left_out_shard_in_either_way(mutant):
+    with mutant():
+        assert 5 in overload(LATE_RECORDS).shards
+
+
+@long
+def test_a_status_that_learns_of_it_in_neither_way_is_caught():
+    assert 5 in overload(LATE_RECORDS).shards
     with (
-        edited(RecentWrites.apply, "list(map(correct, drives))", "drives"),
+        without_reports_of_writers(),
+        without_hints_in_accepts(),
         pytest.RaisesGroup(pytest.RaisesExc(AssertionError, match="I37"), flatten_subgroups=True),
     ):
-        overload(load)
+        overload(LATE_RECORDS)
