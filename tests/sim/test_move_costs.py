@@ -13,6 +13,7 @@ from cluster.erasure.profile import Profile
 from cluster.layout.partitions import KeySpace
 from cluster.register.anti_entropy import Sync, SyncPage
 from cluster.register.messages import Scan
+from cluster.topology.changes.positions import next_epoch
 from tests.sim.quiet_moves import fill
 from tests.support.sim.run import simulate
 from tests.support.sim.scripted import Plan, scripted_scenario
@@ -114,7 +115,21 @@ def test_every_node_reports_the_progress_and_the_end_of_a_move():
     simulate(scripted_scenario(plan, work, 1), seed=1)
 
 
-def test_a_drive_that_would_shrink_the_store_is_used_only_on_request():
+async def apply_the_layout(core):
+    await core.rebalancer.list_drives()
+
+
+async def move_all_nodes_to_one_machine(core):
+    """Ends the reason to wait, because the small drive then no longer needs a shard of every object."""
+
+    def change(layout):
+        return next_epoch(layout, nodes=tuple(replace(node, machine="a") for node in layout.nodes))
+
+    await core.agreement.propose(core.registers, change)
+
+
+@pytest.mark.parametrize("release", [apply_the_layout, move_all_nodes_to_one_machine])
+def test_a_drive_waits_for_an_operator_while_it_would_shrink_the_store(release):
     async def work(world):
         core, small = world.processes[1].core, world.bare[0][-1]
         status, usage = small.status, DriveUsage(total=1 << 30, free=1 << 29, available=1 << 29)
@@ -126,7 +141,7 @@ def test_a_drive_that_would_shrink_the_store_is_used_only_on_request():
         await trio.sleep(15)
         assert "layout apply" in (await read_move_progress(world.processes[2].core)).refusal
         assert small.drive_id not in core.layout.entries
-        await core.rebalancer.list_drives()
+        await release(core)
         await trio.sleep(7)
         assert small.drive_id in core.layout.entries
         assert not (await read_move_progress(core)).refusal

@@ -42,7 +42,7 @@ from cluster.healing.rebalance.removal import find_shortage, would_shrink
 from cluster.healing.rebalance.system_spreading import SystemSetSpreader
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
-from cluster.layout.members import DriveEntry
+from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.layout.partitions import Code, CodeChange, DriveRef, Partition
 from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import HoldingsReport
@@ -93,14 +93,23 @@ class _PlanInputs(NamedTuple):
     stuck_epoch: int
 
 
+class _HoldInputs(NamedTuple):
+    """The circumstances in which new drives were left to an operator. The decision is made again when they change."""
+
+    new: frozenset[DriveRef]
+    listed: tuple[DriveEntry, ...]
+    nodes: tuple[NodeEntry, ...]
+    code: Code
+    code_change: CodeChange | None
+
+
 @attrs.define
 class _NewDrives:
     """The drives that nodes have reported and that wait to be listed. Times are those of Trio's clock."""
 
     _refs: frozenset[DriveRef] = frozenset()
     unchanged_since: float = 0.0
-    # The new drives that were left to an operator, and the drives that the layout listed at that time.
-    _held: tuple[frozenset[DriveRef], tuple[DriveEntry, ...]] | None = None
+    _held_for: _HoldInputs | None = None
 
     def update(self, refs: Collection[DriveRef], now: float) -> None:
         """Records which drives are waiting now."""
@@ -109,16 +118,21 @@ class _NewDrives:
             self.unchanged_since = now
 
     def hold(self, layout: Layout) -> None:
-        """Leaves the drives to an operator, until they or the layout's list of drives change."""
-        self._held = (self._refs, layout.drives)
+        """Leaves the drives to an operator, until they, the other drives, the nodes or the code change."""
+        self._held_for = self._hold_inputs(layout)
 
     def is_held(self, layout: Layout) -> bool:
         """Returns whether the last call of `hold` still applies."""
-        return bool(self._refs) and self._held == (self._refs, layout.drives)
+        return bool(self._refs) and self._held_for == self._hold_inputs(layout)
 
     def is_waiting(self, layout: Layout) -> bool:
         """Returns whether there are drives that will be listed without an operator."""
         return bool(self._refs) and not self.is_held(layout)
+
+    def _hold_inputs(self, layout: Layout) -> _HoldInputs:
+        return _HoldInputs(
+            self._refs, layout.drives, layout.nodes, layout.target_code, layout.code_change
+        )
 
 
 class Rebalancer:
