@@ -18,7 +18,6 @@ from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 CLIENTS = ROOT / ".cache/clients"
-(BOTO3,) = CLIENTS.glob("boto3/lib/python*/site-packages")
 STORECTL = [sys.executable, "-m", "cli.main"]
 
 
@@ -36,8 +35,9 @@ def run(command, directory):
     programs.mkdir()
     (programs / "storectl").write_text(f'#!/bin/sh\nexec {" ".join(STORECTL)} "$@"\n')
     (programs / "storectl").chmod(0o755)
+    (boto3_packages,) = CLIENTS.glob("boto3/lib/python*/site-packages")
     environment = os.environ | {
-        "PYTHONPATH": f"{BOTO3}:{ROOT}",
+        "PYTHONPATH": f"{boto3_packages}:{ROOT}",
         "PATH": f"{programs}:{CLIENTS / 'awscli/bin'}:{os.environ['PATH']}",
         "TMPDIR": str(directory),
     }
