@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.e2e.cluster import running_cluster
 from tests.support.e2e.commands import holds_shards, json_output
+from tests.support.e2e.drive_loss import CRAWL
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.e2e.moves import (
     begin_retirement,
@@ -18,6 +19,7 @@ from tests.support.e2e.moves import (
     wait_settled,
     wait_until,
 )
+from tests.support.tier.processes import run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.long, pytest.mark.mounts]
 # The sizes of the drives of each machine, in MiB.
@@ -47,14 +49,19 @@ def test_three_machines_become_four_then_five_then_three_others(tmp_path, kills)
             cluster.wait_ready(*numbers)
             ledger.use([node for node in nodes if node.process is not None])
 
-        def disturb(victim):
+        @contextlib.contextmanager
+        def disturbed(victim):
+            """Throttles the moves that the block causes, so that they cannot end before the kill."""
+            run(nodes[2], "heal", "speed", CRAWL)
+            yield
             wait_moving(nodes[2])
             if kills:
                 crash(cluster, victim)
+            run(nodes[2], "heal", "speed", "max")
 
         def retire(leaving, staying, victim):
-            names = begin_retirement(staying[0], *leaving)
-            disturb(victim)
+            with disturbed(victim):
+                names = begin_retirement(staying[0], *leaving)
             for name in names:
                 finish_retirement(staying[0], name)
             wait_until(staying[0], lambda: not any(map(holds_shards, leaving)))
@@ -67,8 +74,8 @@ def test_three_machines_become_four_then_five_then_three_others(tmp_path, kills)
         with ledger.working():
             # The first victim plans the moves, and the second receives the data.
             for number, victim in (3, 0), (4, 4):
-                join(number)
-                disturb(victim)
+                with disturbed(victim):
+                    join(number)
                 wait_settled(nodes[1], 2 * len(nodes))
                 check_proportions(nodes[1])
                 ledger.check()
