@@ -529,6 +529,8 @@ def test_the_journal_gives_way_to_data_and_returns(tmp_path):
             assert ask(node, "PUT", f"/filler/{number}", bytes(16_000))[0] == 200
         assert ask(node, "PUT", "/filler/large", bytes(60 << 20))[0] == 507
         assert not has_warning()
+        # That attempt has removed the deleted objects. The index returns their pages in the background.
+        block_until(lambda: (drive / INDEX_FILE).stat().st_blocks * 512 < 15 << 20, 60)
         assert ask(node, "PUT", "/filler/large", bytes(40 << 20))[0] == 200
         assert has_warning()
         assert ask(node, "DELETE", "/filler/large")[0] == 204
