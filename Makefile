@@ -210,7 +210,7 @@ disk-packages:
 	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="gcc libc6-dev xfsprogs e2fsprogs btrfs-progs iproute2"
 
 # Faults below real file systems, on models of hard disks. Needs root. CASES= selects tests, as pytest's -k does.
-disks: $(STAMP) disk-packages
+disks: $(STAMP) disk-packages .cache/minio/bin/minio
 	@$(BIN)/pytest --quiet --numprocesses $(JOBS) --dist worksteal -k "$(CASES)" -o faulthandler_timeout=1200 tests/disks
 
 # Uploads to clusters with slow links, disks and processors, which then lose a machine, and a bystander beside a

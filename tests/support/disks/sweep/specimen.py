@@ -5,7 +5,13 @@ import enum
 from collections.abc import Iterator
 from pathlib import Path
 
-from cluster.engine.index.sqlite import INDEX_FILE
+import msgspec
+
+from cluster.base.ids import BucketId, DataId
+from cluster.engine.index.rows import Batch, CheckKind, CheckRow
+from cluster.engine.index.sqlite import INDEX_FILE, Index
+from cluster.register.keys import object_row
+from cluster.register.remote_bodies import unreferenced_check
 from tests.support.disks.bucket import WrongAnswerError, content_of, for_each, hashed_keys
 from tests.support.disks.disk import KIB, MIB, Snapshot
 from tests.support.disks.index_pages import Page, settle_index
@@ -22,6 +28,7 @@ _DELETED = hashed_keys(12, f"deleted/{_LONG}")
 _UPLOADS = hashed_keys(8, f"upload/{_LONG}")
 _PADDING = hashed_keys(520, "padding")  # gives the table `body` inner pages
 KEPT_BYTES = content_of(_INLINE[2], 4 * KIB)[-32:]  # the end of a body that is never replaced
+_NEVER_MS = 1 << 60
 _SETTINGS = {
     "STORECTL_LOG_FORMAT": "json",
     "STORECTL_DRIVE_TIMEOUT_SECONDS": "10",  # shortens the delay after repeated failures
@@ -95,6 +102,8 @@ class Specimen:
             store.stop()
             self._note_pages()
             store.load(_PADDING, 2100)
+            if len(store.disks) > 1:  # a journal would not have them
+                self._add_reference_checks()
             self._note_pages()
             store.start()
             if len(store.disks) == 1:  # the load has deleted it
@@ -103,6 +112,18 @@ class Specimen:
         store.wait_healthy()
         store.stop()
         self._note_pages()
+
+    def _add_reference_checks(self) -> None:
+        """Gives the table `note` leaves. A running store has that many checks only by chance."""
+        batch = Batch()
+        for number, key in enumerate(hashed_keys(12, f"unreferenced/{_LONG}"), 1):
+            data_id = DataId(number.to_bytes(16))
+            owner = object_row(BucketId(data_id), key.encode())
+            check = unreferenced_check(data_id, owner, 0, None)
+            row = CheckRow(_NEVER_MS, check.rank, msgspec.msgpack.encode(check))
+            batch.checks[CheckKind.OWN.value, data_id] = row
+        with contextlib.closing(Index(self.index_root, writable=True)) as index:
+            index.apply(batch)
 
     def _note_pages(self) -> None:
         before, self.pages = self.pages, settle_index(self.index_root)

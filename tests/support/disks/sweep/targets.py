@@ -166,7 +166,7 @@ def _middle_frame(log: bytes) -> int:
 
 
 # Their roots are their only pages in the specimen.
-_SMALL_TREES = "heal", "hint", "garbage", "garbage_due", "note", "note_due", "outbox"  # fmt: skip
+_SMALL_TREES = "heal", "hint", "garbage", "garbage_due", "note_due", "outbox"  # fmt: skip
 
 _PLACES = (
     _page("sqlite_schema", "root", ALL_FAULTS, name="header"),
@@ -188,7 +188,7 @@ _PLACES = (
     *(_page("shard", role) for role in ("root", "inner")),
     _page("shard", "leaf", (*READ_FAULTS, Fault.MISDIRECTED_WRITE)),
     _page("shard", "leaf", name="shard-file-leaf", holding=b"large/"),
-    *(_page(tree, role) for tree in ("upload", "gone") for role in ("root", "leaf")),
+    *(_page(tree, role) for tree in ("upload", "gone", "note") for role in ("root", "leaf")),
     _page("ctl", "root", (*READ_FAULTS, Fault.LOST_WRITE)),
     _page("fence", "root", (*READ_FAULTS, Fault.MISDIRECTED_WRITE)),
     _page("usage", "root", (*READ_FAULTS, Fault.LOST_WRITE)),
