@@ -138,6 +138,11 @@ def main(arguments):
     unknown = [name for name in options.cases if not find(name)]
     if unknown:
         parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(known)}")
+    try:
+        # This must come first, because the network namespace reaches no package index.
+        base_packages = paired.install_pins(options.base) if options.base else None
+    except paired.UnknownCommitError as error:
+        parser.error(str(error))
     has_network_case = not options.cases or not WITH_NETWORK.isdisjoint(options.cases)
     if options.peer or options.overload or has_network_case:
         enter_network_namespace()
@@ -151,7 +156,7 @@ def main(arguments):
             return int(_compare_deployments(options, options.cases or list(known), scratch, pairs))
         if options.base is not None:
             usual = WITH_CPU_LIMITS if options.base.startswith(FORMER_DATA_PATH) else COMPARED
-            status = _compare(options.cases or usual, scratch, options.base, pairs)
+            status = _compare(options.cases or usual, scratch, options.base, base_packages, pairs)
             if options.base.startswith(FIRST_VERSION) and not options.cases:
                 status |= _run(WITH_OWN_FLOORS, scratch, quick=options.quick)
             return status
@@ -206,14 +211,12 @@ def _compare_deployments(options, chosen, scratch, pairs):
     return has_failed
 
 
-def _compare(chosen, scratch, commit, pairs):
+def _compare(chosen, scratch, commit, base_packages, pairs):
     """Runs each case on both commits back to back, alternating which goes first."""
     source = scratch / "base"
     name = paired.check_out(commit, source)
-    pins = paired.other_pins(*(Path(at, paired.REQUIREMENTS).read_text() for at in (source, ".")))
-    if pins:
-        print(f"{name} needs {', '.join(pins)}, which are installed for this run", flush=True)
-        paired.install_pins(source, pins)
+    if base_packages is not None:
+        shutil.copytree(base_packages, source, dirs_exist_ok=True)  # its server looks there first
     base, failed, found = _baselines(scratch, 1.0), [], []
     others = OtherWork()
     order = [("base", source), ("here", None)]

@@ -3,10 +3,12 @@
 The cases and the load generator come from this checkout. A temporary copy of the other commit provides only its server.
 """
 
+import hashlib
 import re
 import statistics
 import subprocess
 import sys
+import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -16,6 +18,7 @@ from tests.bench.aims import CPU_AIMS
 from tests.bench.report import Row
 
 REQUIREMENTS = "requirements.txt"
+_INSTALLED_PINS = Path(".cache/pins")
 _PIN = re.compile(r"^([\w.-]+==[^\s;]+)", re.MULTILINE)
 
 
@@ -25,15 +28,19 @@ class UnknownCommitError(Exception):
 
 def check_out(commit: str, directory: Path) -> str:
     """Copies a commit to `directory`, and returns its short hash. Raises UnknownCommitError."""
-    found = _git("rev-parse", "--verify", "--short", "--end-of-options", f"{commit}^{{commit}}")
-    if found.returncode:
-        raise UnknownCommitError(f"git knows no commit {commit!r}")
-    name = found.stdout.decode().strip()
+    name = _find_short_hash(commit)
     archive = _git("archive", "--format=tar", name)
     assert archive.returncode == 0, archive.stderr.decode()
     directory.mkdir(parents=True, exist_ok=True)
     subprocess.run(["tar", "--extract", "--directory", directory], input=archive.stdout, check=True)
     return name
+
+
+def _find_short_hash(commit: str) -> str:
+    found = _git("rev-parse", "--verify", "--short", "--end-of-options", f"{commit}^{{commit}}")
+    if found.returncode:
+        raise UnknownCommitError(f"git knows no commit {commit!r}")
+    return found.stdout.decode().strip()
 
 
 def _git(*arguments: str) -> "subprocess.CompletedProcess[bytes]":
@@ -45,13 +52,29 @@ def other_pins(theirs: str, ours: str) -> list[str]:
     return sorted(set(_PIN.findall(theirs)) - set(_PIN.findall(ours)))
 
 
-def install_pins(source: Path, pins: Sequence[str]) -> None:
-    """Installs these dependencies of a checkout into its directory, where its server finds them first."""
-    entries = re.split(r"(?m)^(?=\S)", (source / REQUIREMENTS).read_text())  # each with its hashes
+def install_pins(commit: str) -> Path | None:
+    """Returns a directory with the packages that a commit pins to other versions, or None if there are none.
+
+    The directory is kept, so only the first call needs the network. Raises UnknownCommitError.
+    """
+    theirs = _git("show", f"{_find_short_hash(commit)}:{REQUIREMENTS}").stdout.decode()
+    pins = other_pins(theirs, Path(REQUIREMENTS).read_text())
+    if not pins:
+        return None
+    directory = _INSTALLED_PINS / hashlib.sha256(f"{sys.version} {pins}".encode()).hexdigest()[:16]
+    if directory.exists():
+        return directory
+    print(f"installing {', '.join(pins)} for {commit}", flush=True)
+    entries = re.split(r"(?m)^(?=\S)", theirs)  # each with its hashes
     chosen = "".join(entry for entry in entries if set(_PIN.findall(entry)) & set(pins))
     pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "install"]
-    options = ["--require-hashes", "--no-deps", f"--target={source}", "--requirement=/dev/stdin"]
-    subprocess.run([*pip, *options], input=chosen, text=True, check=True)
+    options = ["--require-hashes", "--no-deps", "--requirement=/dev/stdin"]
+    _INSTALLED_PINS.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=_INSTALLED_PINS) as scratch:
+        target = Path(scratch, "packages")
+        subprocess.run([*pip, *options, f"--target={target}"], input=chosen, text=True, check=True)
+        target.rename(directory)
+    return directory
 
 
 @attrs.frozen
