@@ -6,6 +6,7 @@ the files that root creates in another user's store would be unreadable for that
 """
 
 import ctypes
+import itertools
 import os
 import pwd
 import shlex
@@ -41,6 +42,36 @@ class SecretExposed(msgspec.Struct, frozen=True):
     """Event: other users of this machine can read a file that holds a secret."""
 
     warning: str
+
+
+def refuse_planted(state: Path, drives: Sequence[Path]) -> None:
+    """Checks that the store is not in a place which a stranger has prepared, in a directory that is open to all users.
+
+    Such a user could exchange the secrets in the state directory, and `become_owner` would hand them the process. If
+    the open directory lacks the sticky bit, nothing in it is safe from them, so only a new store is refused there.
+
+    Raises:
+        ConfigError: Another user than root and this one owns the store or its directory, and could have created that.
+    """
+    marks = _find_marks(state, drives)
+    for path in marks or [find_nearest_existing(state)]:
+        for entry in _list_foreign_entries(path.absolute()):
+            owner = entry.lstat().st_uid
+            parent = entry.parent.stat()
+            is_open = parent.st_mode & stat.S_IWOTH and parent.st_uid != owner
+            is_checked = parent.st_mode & stat.S_ISVTX or not marks
+            if is_open and is_checked and _find_creator(entry.parent) != owner:
+                raise ConfigError(
+                    f"{entry} belongs to the user {_user_name(owner)}, and every user could have created it there. "
+                    "If it is not yours, remove it. If it is, start the node as that user, or close the directory "
+                    f"to others: chmod o-w {shlex.quote(str(entry.parent))}"
+                )
+
+
+def _list_foreign_entries(path: Path) -> list[Path]:
+    """Returns those of a path and its parents within its mount that belong neither to root nor to this user."""
+    on_mount = itertools.takewhile(lambda entry: not entry.is_mount(), (path, *path.parents))
+    return [entry for entry in on_mount if entry.lstat().st_uid not in {0, os.geteuid()}]
 
 
 def become_owner(
@@ -147,28 +178,33 @@ def protect_secrets(state: Path, given: Iterable[Path]) -> list[SecretExposed]:
     return [SecretExposed(warning) for warning in warnings if warning]
 
 
+def _find_marks(state: Path, drives: Sequence[Path]) -> list[Path]:
+    """Returns the files whose owner has written the store. A new store has none."""
+    if _owner_of(state / NODE_FILE) is not None:
+        return [state / NODE_FILE]
+    owners = call_for_directories(_owner_of, [drive / COPIES[0] for drive in drives])
+    return [mark for mark, owner in owners.items() if owner is not None]
+
+
 def _find_owner(state: Path, drives: Sequence[Path]) -> int:
     """Returns the id of the user who has written the store; 0 for root, and for a new store."""
-    owner = _owner_of(state / NODE_FILE)
-    if owner is not None:
-        return owner
-    owners = call_for_directories(lambda drive: _owner_of(drive / COPIES[0]), drives)
-    return max((owner or 0 for owner in owners.values()), default=0)
+    return max((_owner_of(mark) or 0 for mark in _find_marks(state, drives)), default=0)
 
 
 def _is_squashed_to(owner: int, state: Path, drives: Sequence[Path]) -> bool:
     """Returns whether the files that root creates in the store belong to `owner`, as with NFS's root_squash."""
-
-    def find_creator(directory: Path) -> list[int]:
-        with suppress(OSError), tempfile.TemporaryFile(dir=directory) as file:
-            return [os.fstat(file.fileno()).st_uid]
-        return []
-
     marks = [state / NODE_FILE, *(drive / COPIES[0] for drive in drives)]
-    by_mark = call_for_directories(
-        lambda mark: find_creator(mark.parent) if _owner_of(mark) == owner else [], marks
+    creators = call_for_directories(
+        lambda mark: _find_creator(mark.parent) if _owner_of(mark) == owner else None, marks
     )
-    return {creator for creators in by_mark.values() for creator in creators} == {owner}
+    return set(creators.values()) - {None} == {owner}
+
+
+def _find_creator(directory: Path) -> int | None:
+    """Returns the user to whom the files belong that this process creates in a directory, or None if it cannot."""
+    with suppress(OSError), tempfile.TemporaryFile(dir=directory) as file:
+        return os.fstat(file.fileno()).st_uid
+    return None
 
 
 def _owner_of(path: Path) -> int | None:

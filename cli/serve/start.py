@@ -22,7 +22,7 @@ from cli.serve.gateway_pool import SupervisorClient
 from cli.serve.launch import PLAIN_LAUNCH, Launch
 from cli.serve.log import open_log
 from cli.serve.node import serve
-from cli.serve.permissions import become_owner, check_user, protect_secrets
+from cli.serve.permissions import become_owner, check_user, protect_secrets, refuse_planted
 from cli.serve.reloading import LiveConfig, defer_sighup
 from cli.serve.runtime import (
     raise_open_file_limit,
@@ -250,6 +250,8 @@ def _read_root_variables(config: Config, *, has_minio: bool) -> None:
 
 def _choose_user(config: Config, state: Path, drives: Sequence[Path]) -> None:
     """Becomes the owner of the store if the settings ask for that. Raises ConfigError for the wrong user."""
+    if not config.allow_root:
+        refuse_planted(state, drives)
     stays_root = None
     if config.run_as_owner:
         named = (

@@ -2,12 +2,12 @@
 
 import os
 import tempfile
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import pytest
 
-from cli.serve.permissions import check_user, protect_secrets
+from cli.serve.permissions import check_user, protect_secrets, refuse_planted
 from cluster.base.errors import ConfigError
 from cluster.node.preparation import open_state_directory
 from cluster.state.secrets import describe_exposure
@@ -51,6 +51,66 @@ def test_root_is_refused_the_store_of_another_user_even_with_a_new_state_directo
     assert not state.with_name("new").exists()
     with as_user():
         check_user(state, drives)
+
+
+@pytest.fixture
+def volume():
+    """An empty directory of root's, which USER can reach."""
+    with tempfile.TemporaryDirectory() as name:
+        yield Path(name)
+
+
+def plant(volume, entry):
+    """Creates a file or, with a final slash, a directory and its parents, which USER owns."""
+    path = volume / entry
+    path.parent.mkdir(parents=True, exist_ok=True)
+    if entry.endswith("/"):
+        path.mkdir()
+    else:
+        path.touch()
+    hand_over(volume / Path(entry).parts[0])
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("mode", "entry", "is_refused"),
+    [
+        (0o1777, "home/", True),
+        (0o1777, "home/state/", True),
+        (0o1777, "home/state/node.json", True),
+        (0o1777, "drive/format.json", True),
+        (0o777, "home/state/", True),
+        (0o777, "home/state/node.json", False),
+        (0o755, "home/state/", False),
+        (0o1777, "unrelated/", False),
+    ],
+)
+def test_what_any_user_could_have_created_is_not_taken_for_the_store(
+    volume, mode, entry, is_refused
+):
+    volume.chmod(mode)
+    plant(volume, entry)
+    refusal = pytest.raises(ConfigError, match=f"belongs to the user {USER}, and every user")
+    with refusal if is_refused else nullcontext():
+        refuse_planted(volume / "home/state", [volume / "drive"])
+
+
+@needs_root
+def test_a_planted_link_is_refused_even_if_it_leads_to_a_directory_of_roots(volume):
+    volume.chmod(0o777)
+    (volume / "target").mkdir()
+    (volume / "state").symlink_to("target")
+    os.lchown(volume / "state", USER, USER)
+    with pytest.raises(ConfigError, match="every user"):
+        refuse_planted(volume / "state", [])
+
+
+@needs_root
+def test_a_user_may_keep_a_store_in_a_directory_that_is_open_to_all(volume):
+    volume.chmod(0o1777)
+    plant(volume, "state/node.json")
+    with as_user():
+        refuse_planted(volume / "state", [])
 
 
 @needs_root
