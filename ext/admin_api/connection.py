@@ -14,6 +14,7 @@ from typing import Any, cast
 import hypercorn
 import trio
 from hypercorn.app_wrappers import ASGIWrapper
+from hypercorn.protocol.h2 import H2Protocol
 from hypercorn.trio.tcp_server import TCPServer
 from hypercorn.trio.worker_context import WorkerContext
 from hypercorn.typing import ConnectionState
@@ -52,12 +53,18 @@ class WebConnection:
         self._stream = _LimitedStream(stream, self)
         self._scope = trio.CancelScope()
         self._context = WorkerContext(max_requests=None)
+        self._server: TCPServer | None = None
         self._has_unread_body = False
 
     @property
     def settings(self) -> ServerSettings:
         """The limits in force."""
         return self._settings()
+
+    @property
+    def speaks_http2(self) -> bool:
+        """Whether Hypercorn has switched to HTTP/2, as it does at the preface (RFC 9113, 3.4)."""
+        return self._server is not None and isinstance(self._server.protocol.protocol, H2Protocol)
 
     async def serve(
         self, app: ASGIApp, config: hypercorn.Config, tls: ssl.SSLContext | None, emit: Emit
@@ -68,8 +75,9 @@ class WebConnection:
         with self._scope, self._stream.socket:
             if tls is not None:
                 self.tls = await self._stream.start_tls(tls)
+            self._server = TCPServer(wrapped, config, self._context, ConnectionState({}), stream)
             try:
-                await TCPServer(wrapped, config, self._context, ConnectionState({}), stream).run()
+                await self._server.run()
             except* Exception:
                 # Hypercorn goes on after an abort. For example, it tries to answer the cancelled request with 500.
                 if not self._scope.cancel_called:
@@ -189,6 +197,9 @@ class _LimitedStream:
     async def send_all(self, data: bytes) -> None:
         # Hypercorn cannot be told to ignore `Upgrade: h2c`, and raises if its settings are malformed.
         if not self._connection.is_protected and data.startswith(b"HTTP/1.1 101 "):
+            self._connection.abort()
+        # The server speaks first in HTTP/2. Afterwards h2 would buffer a frame of 16 MiB before it checks the length.
+        if self._connection.speaks_http2:
             self._connection.abort()
         try:
             for start in range(0, len(data), _PIECE_BYTES):

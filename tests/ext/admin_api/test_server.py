@@ -188,6 +188,18 @@ async def test_other_protocols_are_not_served(upgrade):
     assert (world.running, world.events) == (0, [])
 
 
+@pytest.mark.parametrize("before", [b"", b"GET /client HTTP/1.1\r\nHost: node\r\n\r\n"])
+async def test_the_preface_of_http_2_ends_the_connection_before_a_frame_is_buffered(before):
+    preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+    start_of_a_huge_frame = b"\xff\xff\xff\0\0\0\0\0\1"
+    async with serving(head_seconds=3600, idle_seconds=3600) as world:
+        stream = await world.connect(before + preface + start_of_a_huge_frame)
+        with trio.fail_after(20):
+            answer = await read_to_end(stream)
+    assert b"\0" not in answer, "a frame of HTTP/2 was sent"
+    assert world.events == []
+
+
 async def test_a_bug_is_logged_and_not_shown_and_ends_only_its_request():
     async with serving() as world:
         answer = await ask(world, head("/bug"))
