@@ -45,6 +45,7 @@ from cluster.admin.service import AdminService, OperationTable
 from cluster.base.errors import ConfigError
 from cluster.base.listening import adopt_listeners, bound_port, listener_url, open_listeners
 from cluster.base.lookups import install_resolver
+from cluster.base.private_socket import remove_private_socket
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import DriveStatus
 from cluster.node.health import NodeHealth
@@ -243,9 +244,11 @@ class _Running:
                 )
                 await self._serve(node, background)
                 background.cancel_scope.cancel()
-        for name in (ENDPOINT_FILE, SOCKET):
-            with suppress(OSError):  # the next start replaces it
-                remove_mirrored(self._state / name)
+        # The next start replaces what cannot be removed.
+        with suppress(OSError):
+            remove_mirrored(self._state / ENDPOINT_FILE)
+        with suppress(OSError):
+            remove_private_socket(self._state / SOCKET)
 
     def _list_services(
         self, node: Node, config: Config

@@ -1,8 +1,8 @@
-"""Unix sockets that are found by a path, and that only their own user and root can use.
+"""Unix sockets that are found by a path, and that the permissions of a file protect. See unix(7).
 
 Usually the socket is the file at that path, and its mode keeps others out. Some file systems have no sockets, or cannot
-give one that mode and owner. The socket is then in Linux's abstract namespace, and the path is a regular file that
-names it. That namespace has no permissions, so each side checks the user of the other. See unix(7).
+give one that mode and owner. The socket is then in a private temporary directory, and the path is a regular file that
+names that directory.
 
 All functions that take a path block, and raise OSError.
 """
@@ -10,90 +10,84 @@ All functions that take a path block, and raise OSError.
 import errno
 import math
 import os
-import secrets
+import shutil
 import socket
 import stat
 import struct
+import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import msgspec
+
+from cluster.base.errors import ConfigError
 
 if TYPE_CHECKING:  # commands need not wait for it
     import trio
 
 _CREDENTIALS = struct.Struct("iII")  # struct ucred: the process, the user and the group
-_BACKLOG = 4096  # any user can connect to an abstract socket before it is turned away
+_BACKLOG = 128
 
 
 class _Pointer(msgspec.Struct, frozen=True):
-    """The content of the regular file that stands for an abstract socket."""
+    """The content of the regular file that stands for a socket in a temporary directory."""
 
-    token: str  # random, so that nobody can take the name first
-    user: int
-
-
-class SocketAddress(NamedTuple):
-    """Where a client connects, and which user must be listening there if permissions do not ensure that."""
-
-    name: str
-    user: int | None = None
+    directory: str
+    user: int  # who owns it; once the directory is gone, any user can create one of its name
 
 
 def listen_privately(path: Path) -> socket.socket:
-    """Returns a listening socket, which replaces whatever is at the path."""
+    """Returns a listening socket, which replaces whatever is at the path.
+
+    Raises ConfigError if neither that file system nor the temporary directory can hold a private socket.
+    """
+    remove_private_socket(path)
     with suppress(OSError):
         return _listen_at_file(path)
-    return _listen_in_abstract_namespace(path)
+    return _listen_in_temporary_directory(path)
 
 
 def connect_privately(path: Path, timeout_seconds: float) -> socket.socket:
-    """Returns a connection to the socket. Raises ConnectionRefusedError if its process has ended."""
+    """Returns a connection to the socket. Raises ConnectionRefusedError or FileNotFoundError if nobody listens."""
     with _new_socket() as sock, finding_address(path) as address:
         # Only a blocking socket waits while the backlog is full, and this option limits that.
         timeval = struct.pack("ll", math.ceil(timeout_seconds), 0)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, timeval)
-        sock.connect(address.name)
+        sock.connect(address)
         sock.settimeout(timeout_seconds)
-        if address.user is not None and read_peer_user(sock) != address.user:
-            raise ConnectionRefusedError(errno.ECONNREFUSED, "another user has taken the socket")
         return sock
 
 
+def remove_private_socket(path: Path) -> None:
+    """Removes the file at the path, and the temporary directory to which it may lead."""
+    with suppress(OSError):
+        if path.is_file():
+            target = _follow_pointer(path)
+            target.unlink()
+            target.parent.rmdir()
+    path.unlink(missing_ok=True)
+
+
 @contextmanager
-def finding_address(path: Path) -> Iterator[SocketAddress]:
+def finding_address(path: Path) -> Iterator[str]:
     """Yields the address of the socket, which is valid until the block exits."""
-    if not path.is_file():
-        with _short_path(path) as name:
-            yield SocketAddress(name)
-        return
-    try:
-        pointer = msgspec.json.decode(path.read_bytes(), type=_Pointer)
-    except msgspec.DecodeError as error:  # it is being written
-        raise ConnectionRefusedError(errno.ECONNREFUSED, f"{path} names no socket") from error
-    yield SocketAddress(_abstract_name(path, pointer), pointer.user)
+    if path.is_file():
+        path = _follow_pointer(path)
+    with _short_path(path) as address:
+        yield address
 
 
-def read_peer_user(connection: "socket.socket | trio.socket.SocketType") -> int:
-    """Returns the id of the user at the other end of a connection."""
+def read_peer_user(connection: "trio.socket.SocketType") -> int:
+    """Returns the id of the user at the other end of a connection. It is fit for a log, but proves nothing."""
     credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     user: int = _CREDENTIALS.unpack(credentials)[1]
     return user
 
 
-def is_intruder(accepted: socket.socket) -> bool:
-    """Returns whether a server must close a new connection, because another user has reached an abstract socket."""
-    if accepted.family != socket.AF_UNIX:
-        return False
-    is_abstract = isinstance(accepted.getsockname(), bytes)
-    return is_abstract and read_peer_user(accepted) not in {0, os.geteuid()}
-
-
 def _listen_at_file(path: Path) -> socket.socket:
-    """Listens at a socket file of mode 0600. Raises OSError if the file system cannot make it private."""
-    path.unlink(missing_ok=True)
+    """Listens at a new socket file of mode 0600. Raises OSError if the file system cannot make it private."""
     with _new_socket() as sock, _short_path(path) as name:
         sock.bind(name)
         path.chmod(0o600)
@@ -104,26 +98,62 @@ def _listen_at_file(path: Path) -> socket.socket:
         return sock
 
 
-def _listen_in_abstract_namespace(path: Path) -> socket.socket:
-    """Listens under a random abstract name, and writes a regular file at the path that leads clients there."""
-    token = secrets.token_hex(8)  # noqa: TID251 - the simulator has no sockets
-    pointer = _Pointer(token, os.geteuid())
+def _listen_in_temporary_directory(path: Path) -> socket.socket:
+    """Listens in a new temporary directory, and writes a regular file at the path that leads clients there."""
     path.unlink(missing_ok=True)
-    with _new_socket() as sock:
-        sock.bind(_abstract_name(path, pointer))
-        sock.listen(_BACKLOG)
-        with path.open("xb") as file:
-            file.write(msgspec.json.encode(pointer))
-        return sock
+    path.touch()  # if the volume is merely full or failing, this raises the error that says so
+    name = _socket_name(path)
+    with ExitStack() as on_failure:
+        try:
+            directory = _make_private_directory()
+            on_failure.callback(shutil.rmtree, directory)
+            listener = on_failure.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
+            with _short_path(directory / name) as address:
+                listener.bind(address)
+        except OSError as error:
+            raise ConfigError(
+                f"neither {path.parent} nor the temporary directory can hold a private socket ({error.strerror}). "
+                "Set TMPDIR to a directory on a local file system, or mount a tmpfs at /tmp"
+            ) from error
+        with suppress(OSError):  # systemd-tmpfiles spares old files that have the sticky bit
+            (directory / name).chmod(stat.S_ISVTX | 0o600)
+        listener.listen(_BACKLOG)
+        path.write_bytes(msgspec.json.encode(_Pointer(str(directory), os.geteuid())))
+        on_failure.pop_all()
+    return listener
 
 
-def _abstract_name(path: Path, pointer: _Pointer) -> str:
-    """Returns the name of the abstract socket for which the file at `path` stands.
+def _make_private_directory() -> Path:
+    """Creates a temporary directory that only this user can enter."""
+    # systemd sets this variable for RuntimeDirectory=. Commands cannot see the /tmp of a service with PrivateTmp=.
+    parent = os.environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]
+    directory = Path(tempfile.mkdtemp(prefix="storectl-", dir=parent or None)).absolute()
+    status = directory.stat()
+    if status.st_mode & (stat.S_IRWXG | stat.S_IRWXO) or status.st_uid != os.geteuid():
+        directory.rmdir()
+        raise PermissionError(errno.EPERM, f"{directory.parent} ignores modes or owners")
+    return directory
 
-    It includes the identity of the directory, so that a copy of the directory does not lead to the same process.
+
+def _follow_pointer(path: Path) -> Path:
+    """Returns the socket for which the regular file at `path` stands."""
+    try:
+        pointer = msgspec.json.decode(path.read_bytes(), type=_Pointer)
+    except msgspec.DecodeError as error:  # it is being written
+        raise ConnectionRefusedError(errno.ECONNREFUSED, f"{path} names no socket") from error
+    directory = Path(pointer.directory)
+    if directory.lstat().st_uid != pointer.user:
+        raise ConnectionRefusedError(errno.ECONNREFUSED, f"another user has taken {directory}")
+    return directory / _socket_name(path)
+
+
+def _socket_name(path: Path) -> str:
+    """Returns the name that the socket of `path` has in its temporary directory.
+
+    It includes the identity of the directory of `path`, so that a copy of that does not lead to the same process.
     """
     directory = path.parent.stat()
-    return f"\0storectl-{pointer.token}-{directory.st_dev}-{directory.st_ino}"
+    return f"{directory.st_dev}-{directory.st_ino}.sock"
 
 
 @contextmanager

@@ -1,7 +1,7 @@
 """Serves the admin operations to local operators, as JSON over HTTP on a Unix socket.
 
-Only the node's own user and root can connect to the socket in the state directory. That is the only access control: any
-client that can connect may run every operation.
+Only the node's own user and root can open the socket's file. That is the only access control: any client that can
+connect may run every operation.
 """
 
 from collections.abc import Awaitable, Callable

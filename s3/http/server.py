@@ -19,7 +19,7 @@ import trio
 
 from cluster.base.listening import address_group
 from cluster.base.meters import CounterMeter, GaugeMeter
-from cluster.base.private_socket import is_intruder, read_peer_user
+from cluster.base.private_socket import read_peer_user
 from cluster.base.supervision import keep_running, run_isolated
 from s3.http.certificate import Certificate
 from s3.http.client_socket import ClientSocket
@@ -200,9 +200,6 @@ class HttpServer:
                         self._idle.close_oldest()
                         await trio.sleep(0.1)
                         break
-                    if is_intruder(client):
-                        client.close()
-                        continue
                     # SocketStream is used only because it sets TCP_NODELAY.
                     sock = trio.SocketStream(trio.socket.from_stdlib_socket(client)).socket
                     if not self._admit(sock, connections):

@@ -43,7 +43,7 @@ def test_the_template_unit_differs_from_the_plain_one_only_in_what_names_a_node(
 
     plain = directives("storectl.service")
     template = directives("storectl@.service")
-    own = {"Description", "RequiresMountsFor", "ExecStart", "StateDirectory"}
+    own = {"Description", "RequiresMountsFor", "ExecStart", "StateDirectory", "RuntimeDirectory"}
     assert {line.partition("=")[0] for line in template - plain} == own
     assert all("%i" in line for line in template - plain)
     assert {line.partition("=")[0] for line in plain - template if "mnt-drive" not in line} == own

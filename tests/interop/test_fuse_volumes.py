@@ -1,13 +1,14 @@
 """A node keeps its whole store on real FUSE mounts that lack sockets, modes, owners or links. It needs root."""
 
+import json
 import os
 import subprocess
 import sys
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
-from cluster.base.private_socket import finding_address
 from cluster.state.directory import SOCKET
 from tests.support.e2e.node import NodeProcess
 from tests.support.e2e.restarts import check_two_starts
@@ -69,23 +70,24 @@ def test_other_users_get_no_answer_although_the_volume_shows_them_everything(tmp
         node.start()
         try:
             assert ask_as(0, node).startswith("b'HTTP/1.1 200")
-            assert ask_as(NOBODY, node) == "b''\n"
+            assert ask_as(NOBODY, node) == "refused\n"
         finally:
-            node.kill()
+            node.stop()
 
 
 def ask_as(user, node):
     """Returns the beginning of the answer that a user gets from the admin socket."""
-    with finding_address(node.state / SOCKET) as address:
-        script = f"""
+    pointer = json.loads((node.state / SOCKET).read_text())
+    [address] = Path(pointer["directory"]).iterdir()
+    script = f"""
 import os, socket
 os.setuid({user})
 sock = socket.socket(socket.AF_UNIX)
-sock.connect({address.name!r})
 try:
+    sock.connect({str(address)!r})
     sock.sendall(b"GET /api/v1/cluster/status HTTP/1.1\\r\\nHost: localhost\\r\\n\\r\\n")
     print(sock.recv(20))
-except ConnectionError:
-    print(b"")
+except PermissionError:
+    print("refused")
 """
     return subprocess.check_output([sys.executable, "-c", script], text=True, timeout=60)

@@ -34,6 +34,7 @@ from cli.serve.launch import Planner
 from cluster.admin.api.base import AdminError
 from cluster.admin.service import AdminService
 from cluster.base.errors import ConfigError, UnavailableError
+from cluster.base.private_socket import remove_private_socket
 from cluster.base.supervision import run_for_each
 from cluster.node.running import Node
 from cluster.objects.model import NULL_VERSION, Bucket, VersionEntry, VersionPosition
@@ -155,7 +156,7 @@ class Preparation:
             await nursery.start(server.serve, [await admin_socket.listen(directory)])
             yield directory
             server.stop()
-        await trio.Path(directory / SOCKET).unlink()
+        await trio.to_thread.run_sync(remove_private_socket, directory / SOCKET)
         await trio.Path(directory).rmdir()
 
 

@@ -25,7 +25,7 @@ class SocketS3(RemoteS3):
 
     async def _connect(self, origin: httpcore2.Origin) -> httpcore2.AsyncNetworkStream:
         with finding_address(self._socket) as address:
-            return await httpcore2.TrioBackend().connect_unix_socket(address.name)
+            return await httpcore2.TrioBackend().connect_unix_socket(address)
 
     def _encode(self, request: RemoteRequest) -> httpcore2.Request:
         address = {"bucket": request.bucket, "key": request.key}
