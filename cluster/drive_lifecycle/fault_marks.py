@@ -20,7 +20,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
 from cluster.drives.disk_errors import ErrorHistory
-from cluster.engine.os_errors import INDEX_DAMAGED
+from cluster.engine.os_errors import INDEX_DAMAGE, IndexFault
 from cluster.state.mirror import read_mirrored, write_mirrored
 
 MARKS_FILE = "drive-faults.json"
@@ -74,9 +74,9 @@ class FaultMark(msgspec.Struct, frozen=True):
         return f"{self.reason}{attempt}. {_ADVICE[self.kind]}"
 
 
-def classify_failure(reason: str) -> FaultKind:
-    """Returns the kind of fault that an error message from a drive's files or index indicates."""
-    return FaultKind.CORRUPTION if reason.startswith(INDEX_DAMAGED) else FaultKind.IO_ERROR
+def classify_failure(index_fault: IndexFault | None) -> FaultKind:
+    """Returns the kind of fault of a drive whose files or index have failed."""
+    return FaultKind.CORRUPTION if index_fault in INDEX_DAMAGE else FaultKind.IO_ERROR
 
 
 class FaultMarksNotStored(msgspec.Struct, frozen=True):

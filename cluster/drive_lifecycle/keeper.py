@@ -44,7 +44,7 @@ from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
 from cluster.engine.index.schema import IndexVersionError
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.drive import LocalDrive, open_local_drive
-from cluster.engine.local.error_counter import ErrorCounter, classify_outage
+from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.external.location import IndexUnavailableError
 from cluster.engine.local.external.move import name_place
 from cluster.engine.local.file_system.block_devices import name_device
@@ -61,8 +61,10 @@ from cluster.engine.local.shards.unindexed import UnindexedShards
 from cluster.engine.os_errors import (
     INDEX_DAMAGED,
     ErrorClass,
+    Failure,
+    IndexFault,
     classify_error,
-    describe_index_error,
+    explain_index_error,
     is_write_error,
 )
 from cluster.engine.running_calls import DiskFaultInjector
@@ -155,6 +157,7 @@ class SlotKeeper:
         self.index_away_since: float | None = None
         self._damping = FlapDamping(owner.settings.hung_seconds)
         self._hold_seconds = 0.0  # for how long flap damping keeps the drive out of service
+        self._opening_fault: IndexFault | None = None  # of the last failed opening
         self._opening_seconds = 0.0  # how long the last failed opening took
         self._retry_seconds = 0.0  # the delay that follows from it
         self._attempt_requested = trio.Event()
@@ -324,7 +327,7 @@ class SlotKeeper:
 
     def _report_not_opened(self) -> None:
         absent = self.describe()
-        device = self.errors.name_device(self._slot.reason)
+        device = self.errors.name_device(self._opening_fault)
         self._emit(DriveNotOpened(str(absent.root), absent.state, absent.reason, device))
 
     # -- in service
@@ -375,9 +378,10 @@ class SlotKeeper:
             await drive.wait_closed()
             # A write that was still running when the drive left service may have failed since.
             was_writing = self.fault is FaultKind.HANG or drive.state is DriveState.MOVING
-            if was_writing and drive.write_error:
-                drive.health.report_error(DiskErrorKind.WRITE, "", drive.write_error)
-                await self._set_mark(classify_failure(drive.write_error), drive.write_error)
+            failure = drive.write_failure
+            if was_writing and failure is not None:
+                self.errors.add_failure(drive.root, failure, DiskErrorKind.WRITE)
+                await self._set_mark(classify_failure(failure.index_fault), failure.reason)
 
     def _open(
         self, slot: Slot, *, quarantine: bool = False
@@ -449,7 +453,7 @@ class SlotKeeper:
             await self._set_mark(FaultKind.ROLLBACK, drive.storage.rollback)
         elif drive.state in {DriveState.HUNG, DriveState.FAULTY}:
             is_hung = drive.state is DriveState.HUNG
-            kind = FaultKind.HANG if is_hung else classify_failure(drive.reason)
+            kind = FaultKind.HANG if is_hung else classify_failure(drive.health.index_fault)
             if kind is not FaultKind.CORRUPTION:
                 self._hold_seconds = self._damping.record_failure(trio.current_time())
             elif isinstance(drive, LocalDrive) and drive.directory.journal.is_current:
@@ -469,26 +473,26 @@ class SlotKeeper:
 
         An I/O error that persists in the index, on a disk that otherwise works, is treated as corruption.
         """
-        slot = explain_opening_error(self._slot, error)
-        self._slot = slot
-        if not isinstance(error, IndexUnavailableError):
+        state, failure = explain_opening_error(self._slot.path, error)
+        self._slot = replace(self._slot, state=state, reason=failure.reason)
+        self._opening_fault = failure.index_fault
+        if failure.index_fault is not IndexFault.UNAVAILABLE:
             self.index_away_since = None
         elif self.index_away_since is None:
             self.index_away_since = trio.current_time()
-        is_io_error = classify_failure(slot.reason) is FaultKind.IO_ERROR
-        if slot.state is DriveState.FAULTY and is_io_error:
-            is_damaged = await self._count_io_error(error)
-            if is_damaged:
-                reason = (
-                    f"{INDEX_DAMAGED}: the disk keeps failing there, and works elsewhere ({error})"
-                )
-                slot = replace(slot, reason=reason)
-                self._slot = slot
-        kind = classify_failure(slot.reason)
-        if slot.state is DriveState.FAULTY and kind is not self.fault:
+        if state is not DriveState.FAULTY:
+            return
+        is_io_error = classify_failure(failure.index_fault) is FaultKind.IO_ERROR
+        if is_io_error and await self._count_io_error(error):
+            reason = f"{INDEX_DAMAGED}: the disk keeps failing there, and works elsewhere ({error})"
+            failure = Failure(reason, IndexFault.UNREADABLE)
+            self._slot = replace(self._slot, reason=reason)
+            self._opening_fault = failure.index_fault
+        kind = classify_failure(failure.index_fault)
+        if kind is not self.fault:
             attempted = DiskErrorKind.WRITE if is_write_error(error) else DiskErrorKind.READ
-            self.errors.add(slot.path, classify_outage(slot.reason, attempted), "", slot.reason)
-            await self._set_mark(kind, slot.reason)
+            self.errors.add_failure(self._slot.path, failure, attempted)
+            await self._set_mark(kind, failure.reason)
             if self.known.is_set():
                 self._report_not_opened()
 
@@ -638,31 +642,29 @@ def describe_absent(slot: Slot, shards: UnindexedShards | None = None) -> Absent
     return AbsentDrive(status, shards)
 
 
-def explain_opening_error(slot: Slot, error: Exception) -> Slot:
-    """Returns the slot with the state and reason that follow from a failed open.
+def explain_opening_error(location: DriveLocation, error: Exception) -> tuple[DriveState, Failure]:
+    """Returns the state of a drive that has failed to open, and the reason.
 
     The drive is FAULTY unless freeing space, mounting, fixing permissions or retrying could help.
     """
-    reason = f"{slot.path} cannot be opened: {error}"
-    if isinstance(error, apsw.Error):
-        reason = describe_index_error(error, "opened")
     if isinstance(error, IndexUnavailableError):
         advice = (
             "If the index is lost and other drives work, `storectl drive replace` makes a new one and keeps the shard "
             "files"
         )
-        return replace(slot, state=DriveState.WRONG, reason=f"{error}. {advice}")
+        return DriveState.WRONG, Failure(f"{error}. {advice}", IndexFault.UNAVAILABLE)
+    if isinstance(error, apsw.Error):
+        failure = explain_index_error(error, "opened")
+    else:
+        failure = Failure(f"{location} cannot be opened: {error}")
     if isinstance(error, IndexVersionError):
-        return replace(slot, state=DriveState.WRONG, reason=reason)
-    code = error.errno if isinstance(error, OSError) else None
+        return DriveState.WRONG, failure
     if classify_error(error) is ErrorClass.FULL:
-        return replace(slot, state=DriveState.EXHAUSTED, reason=f"{NO_SPACE_FOR_DELETES}: {reason}")
+        return DriveState.EXHAUSTED, Failure(f"{NO_SPACE_FOR_DELETES}: {failure.reason}")
+    code = error.errno if isinstance(error, OSError) else None
     if code in _NO_ACCESS or isinstance(error, apsw.ReadOnlyError | apsw.CantOpenError):
-        return replace(
-            slot,
-            state=DriveState.WRONG,
-            reason=f"{reason}: give storectl read and write access to it",
-        )
+        reason = f"{failure.reason}: give storectl read and write access to it"
+        return DriveState.WRONG, replace(failure, reason=reason)
     if classify_error(error) is ErrorClass.TRANSIENT:
-        return replace(slot, state=DriveState.MISSING, reason=reason)
-    return replace(slot, state=DriveState.FAULTY, reason=reason)
+        return DriveState.MISSING, failure
+    return DriveState.FAULTY, failure

@@ -173,10 +173,10 @@ def _verify(
     except ConfigError as error:
         return mark, str(error)
     except OPENING_ERRORS as error:
-        failed = explain_opening_error(slot, error)
-        if failed.state is not DriveState.FAULTY:
-            return mark, failed.reason
-        mark = FaultMark(classify_failure(failed.reason), failed.reason, acknowledged)
+        state, failure = explain_opening_error(slot.path, error)
+        if state is not DriveState.FAULTY:
+            return mark, failure.reason
+        mark = FaultMark(classify_failure(failure.index_fault), failure.reason, acknowledged)
         return mark, mark.explain()
     directory.close()
     directory.release()

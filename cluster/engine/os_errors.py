@@ -8,11 +8,10 @@ import enum
 import errno
 
 import apsw
+import msgspec
 
-INDEX_DAMAGED = "the index is damaged"  # prefix of the reason given for a corrupt index
-INDEX_UNAVAILABLE = "its index is unavailable"  # the same for an external index that cannot be used
-
-
+INDEX_DAMAGED = "the index is damaged"
+INDEX_UNAVAILABLE = "its index is unavailable"
 _DAMAGED_READS = frozenset(
     {apsw.SQLITE_IOERR_READ, apsw.SQLITE_IOERR_DATA, apsw.SQLITE_IOERR_CORRUPTFS}
 )
@@ -20,6 +19,29 @@ _DAMAGED_READS = frozenset(
 
 class DamagedIndexError(apsw.CorruptError):
     """Damage of an index whose place is known. The message is for operators, unlike SQLite's own."""
+
+    def __init__(self, message: str, *, is_unreadable: bool = False) -> None:
+        super().__init__(message)
+        self.is_unreadable = is_unreadable  # the disk has returned an error, and not wrong bytes
+
+
+class IndexFault(enum.Enum):
+    """What is wrong with an index."""
+
+    FAILING = enum.auto()  # an error that says nothing about its content
+    CORRUPT = enum.auto()  # some of its bytes are wrong
+    UNREADABLE = enum.auto()  # some of its sectors are bad
+    UNAVAILABLE = enum.auto()  # it is external, and its disk is absent or fails as a whole
+
+
+INDEX_DAMAGE = frozenset({IndexFault.CORRUPT, IndexFault.UNREADABLE})
+
+
+class Failure(msgspec.Struct, frozen=True):
+    """Why an operation of a drive has failed."""
+
+    reason: str  # for operators
+    index_fault: IndexFault | None = None  # None if the failure is not in the index
 
 
 class ErrorClass(enum.Enum):
@@ -72,18 +94,33 @@ def is_damaged_page(error: apsw.Error) -> bool:
     return code in _DAMAGED_READS or code & 0xFF == apsw.SQLITE_CORRUPT
 
 
-def describe_index_error(error: Exception, doing: str) -> str:
-    """Returns a message for an index error. It starts with INDEX_DAMAGED for corruption, but not for an I/O error."""
+def explain_index_error(error: Exception, doing: str) -> Failure:
+    """Translates an error of an index. `doing` completes the phrase "the index cannot be", as in "written"."""
+    damage = describe_damage(error)
+    if not damage:
+        reason = f"the index cannot be {doing}: {type(error).__name__}: {error}"
+        return Failure(reason, IndexFault.FAILING)
+    fault = IndexFault.UNREADABLE if is_bad_sector(error) else IndexFault.CORRUPT
+    return Failure(f"{INDEX_DAMAGED}: {damage}", fault)
+
+
+def describe_damage(error: Exception) -> str:
+    """Returns the damage of an index that an error shows, or "" for another error, such as a plain I/O error."""
     if isinstance(error, DamagedIndexError):
-        return f"{INDEX_DAMAGED}: {error}"
+        return str(error)
     if getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_DATA:
-        return f"{INDEX_DAMAGED}: a page fails its checksum"
+        return "a page fails its checksum"
     if getattr(error, "result", 0) in {apsw.SQLITE_CORRUPT, apsw.SQLITE_NOTADB}:
         # SQLite calls the database "malformed" in both cases.
-        return f"{INDEX_DAMAGED}: the disk has returned an I/O error or wrong bytes for one of its pages"
-    is_damaged = isinstance(error, apsw.CorruptError)
-    what = INDEX_DAMAGED if is_damaged else f"the index cannot be {doing}"
-    return f"{what}: {type(error).__name__}: {error}"
+        return "the disk has returned an I/O error or wrong bytes for one of its pages"
+    if isinstance(error, apsw.CorruptError):
+        return f"{type(error).__name__}: {error}"
+    return ""
+
+
+def is_bad_sector(error: Exception) -> bool:
+    """Returns whether an error is damage of an index that is known to come from sectors which cannot be read."""
+    return isinstance(error, DamagedIndexError) and error.is_unreadable
 
 
 def is_write_error(error: Exception) -> bool:

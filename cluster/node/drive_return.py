@@ -10,7 +10,6 @@ from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drives.drive import DriveState
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.os_errors import INDEX_UNAVAILABLE
 from cluster.layout.document import Layout
 from cluster.node.initial_layout import read_noted_layouts
 from cluster.topology.changes.positions import find_positions
@@ -52,7 +51,8 @@ async def wait_for_open_drive(slots: DriveSlots, report: Callable[[str], None]) 
                 return
             if slots.by_id is not before:  # a drive has changed meanwhile
                 continue
-        causes = _explain_wait([drive for drive in slots.drives if isinstance(drive, AbsentDrive)])
+        absent = [drive for drive in slots.drives if isinstance(drive, AbsentDrive)]
+        causes = _explain_wait(absent, lacks_index=bool(roots))
         if roots:
             causes += f". {_advise_on_lost_indexes(roots, len(slots.drives))}"
         if causes != reported:
@@ -69,16 +69,14 @@ def _advise_on_lost_indexes(roots: Sequence[Path], drive_count: int) -> str:
     return f"No other drive works, so if the disk is lost for good, stop the node, {remedy}"
 
 
-def _explain_wait(drives: Sequence[AbsentDrive]) -> str:
+def _explain_wait(drives: Sequence[AbsentDrive], *, lacks_index: bool) -> str:
     """Returns why the drives are not open, grouped by reason. Raises ConfigError if none may open by itself."""
     by_reason: dict[str, list[str]] = {}
     for drive in drives:
         reason = drive.reason.replace(str(drive.root), "the directory")
         by_reason.setdefault(reason, []).append(str(drive.root))
     causes = "; ".join(f"{', '.join(paths)}: {reason}" for reason, paths in by_reason.items())
-    if any(
-        drive.state in _TRANSIENT_STATES or INDEX_UNAVAILABLE in drive.reason for drive in drives
-    ):
+    if lacks_index or any(drive.state in _TRANSIENT_STATES for drive in drives):
         return causes
     raise ConfigError(
         f"cannot start, because no drive of this node can be used. {causes}. When the disks work again, start the "

@@ -41,7 +41,7 @@ class RawPages:
             if log_path is not None:
                 log = StoredLog(log_path, files)
                 log_file = stack.enter_context(closing(DirectFile(log_path, files)))
-                self.has_lost_commits = bool(log.describe_loss())
+                self.has_lost_commits = log.find_loss() is not None
                 for frame in log.frames[: log.end.committed]:
                     # A frame ends with its page.
                     offset = offset_of_frame(frame.number + 1) - PAGE_BYTES

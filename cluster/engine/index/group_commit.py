@@ -14,6 +14,7 @@ import trio
 from cluster.drives.drive import CommitWatermark
 from cluster.engine.index.commit_delay import CommitDelay, shared_alarms
 from cluster.engine.index.rows import Batch
+from cluster.engine.os_errors import Failure
 
 MAX_BATCH_OPERATIONS = 4096  # beyond this, the drive rejects requests as overloaded
 COMMIT_SEQ = "commit_seq"  # control value: the number of the last durable batch
@@ -23,7 +24,7 @@ _SECOND_COMMIT_OPERATIONS = 64  # operations that justify a second commit within
 _DEFER_SECONDS = 0.1  # the longest that a deferred change waits for another one
 _LATENCY_WEIGHT = 1 / 8  # weight of the latest commit in the moving average
 
-OnCommitted: TypeAlias = Callable[[Batch, str], None]  # arguments: batch, error or ""
+OnCommitted: TypeAlias = Callable[[Batch, Failure | None], None]
 # It must not block, and calls back on the Trio thread.
 _Begin: TypeAlias = Callable[[Batch, OnCommitted], None]
 _Soon: TypeAlias = Callable[[Callable[[], None]], None]  # calls back at the end of this tick
@@ -67,7 +68,7 @@ class GroupCommit:
         self,
         begin: _Begin,
         soon: _Soon,
-        on_failure: Callable[[str], None],
+        on_failure: Callable[[Failure], None],
         *,
         incarnation: int,
         durable: int = 0,
@@ -191,14 +192,14 @@ class GroupCommit:
         batch.begun = trio.current_time()
         self._begin(batch, self._on_committed)
 
-    def _on_committed(self, batch: Batch, error: str) -> None:
+    def _on_committed(self, batch: Batch, failure: Failure | None) -> None:
         """Handles the end of a commit: notifies those who wait for the batch, and starts the next commit."""
         if self._unannounced and self._unannounced[0] is batch:
             del self._unannounced[0]  # `launch_early` has already counted it as durable
         elif self.in_flight is not batch:
             return  # `fail` has already reported the batch as lost
-        elif error:
-            self.fail(error)
+        elif failure is not None:
+            self._stop(failure)
             return
         else:
             self.in_flight = None
@@ -214,9 +215,12 @@ class GroupCommit:
 
     def fail(self, reason: str) -> None:
         """Stops committing permanently, and reports all outstanding batches to their waiters as lost."""
+        self._stop(Failure(reason))
+
+    def _stop(self, failure: Failure) -> None:
         if self.failed:
             return
-        self.failed = reason
+        self.failed = failure.reason
         self._alarm.discard(self._launch_soon)
         self._deferral_alarm.discard(self.schedule)
         lost = [call for batch in self._unannounced for call in batch.done]
@@ -226,7 +230,7 @@ class GroupCommit:
         self._unannounced = []
         self.in_flight = None
         self.batch = Batch()
-        self._on_failure(reason)
+        self._on_failure(failure)
         call_all(zip(lost, repeat((False,))))
 
     async def drain(self) -> None:

@@ -21,6 +21,7 @@ from cluster.base.ids import RowKey
 from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import call_all
 from cluster.engine.index.rows import HeadRow, IndexReads, newest_body
+from cluster.engine.os_errors import Failure
 from cluster.register.messages import WITHDRAWN, Withdraw
 
 _T = TypeVar("_T")
@@ -28,8 +29,8 @@ _MAX_READS = 4096  # limit on outstanding reads
 _MAX_HEADS = 256  # in one read, which must not look like a hung call if every row costs a seek
 
 Read: TypeAlias = tuple[Callable[[IndexReads], Any], Callable[[Any, str], None]]  # work, done
-# The `done` of a read, its value, its error or "", and whether that error means that the drive is broken.
-Result: TypeAlias = tuple[Callable[[Any, str], None], Any, str, bool]
+# The `done` of a read, its value, its failure if any, and whether that means that the drive is broken.
+Result: TypeAlias = tuple[Callable[[Any, str], None], Any, Failure | None, bool]
 Deliver: TypeAlias = Callable[[list[Result]], None]
 # It must not block, and calls back on the Trio thread.
 _Begin: TypeAlias = Callable[[list[Read], Deliver], None]
@@ -79,7 +80,7 @@ class GroupRead:
         self,
         begin: _Begin,
         soon: _Soon,
-        on_broken: Callable[[str], None] = lambda _: None,
+        on_broken: Callable[[Failure], None] = lambda _: None,
         *,
         begin_scan: _Begin | None = None,
         prefetcher: Prefetcher | None = None,
@@ -252,15 +253,15 @@ class GroupRead:
         call_all((self._answer, result) for result in results)
 
     def _answer(
-        self, done: Callable[[Any, str], None], value: Any, error: str, is_broken: bool
+        self, done: Callable[[Any, str], None], value: Any, failure: Failure | None, is_broken: bool
     ) -> None:
         """Passes one result to its callback, or the drive's error if the drive has failed, even by this read."""
-        if is_broken:
-            self._on_broken(error)
+        if failure is not None and is_broken:
+            self._on_broken(failure)
         if self._failed:
             done(None, self._failed)
         else:
-            done(value, error)
+            done(value, "" if failure is None else failure.reason)
 
     def fail(self, reason: str) -> None:
         """Fails all outstanding and future reads with the given reason."""

@@ -10,7 +10,7 @@ from cluster.engine.index.group_commit import OnCommitted
 from cluster.engine.index.group_read import Deliver, Read, Result
 from cluster.engine.index.reads.queries import SqlIndex
 from cluster.engine.index.rows import Batch
-from cluster.engine.os_errors import ErrorClass, classify_error, describe_index_error
+from cluster.engine.os_errors import ErrorClass, Failure, classify_error, explain_index_error
 from cluster.engine.running_calls import RunningCalls
 
 OnError: TypeAlias = Callable[[Exception], None]  # runs in the thread; the caller is notified too
@@ -52,18 +52,18 @@ class WriterThread:
         """Commits the queued batches until `stop` is called, and reports each outcome to the Trio thread."""
         while (handed := _wait_for_work(self._queue, self._on_idle)) is not None:
             batch, on_committed = handed
-            error = ""
+            failure: Failure | None = None
             number = self._running.begin("a commit")
             try:
                 self._running.injector.check_write()
                 self._apply(batch)
                 batch.is_written = True
             except Exception as caught:  # noqa: BLE001 - if this thread ended, the drive would wait for ever
-                error = describe_index_error(caught, "written")
+                failure = explain_index_error(caught, "written")
                 self._on_error(caught)
             finally:
                 self._running.end(number)
-            self._loop.soon(on_committed, batch, error)
+            self._loop.soon(on_committed, batch, failure)
 
     def stop(self) -> None:
         """Asks the thread to exit after the queued batches, without blocking."""
@@ -110,10 +110,10 @@ class ReaderThread:
                 try:
                     if index is None:
                         index = self._open_index()
-                    results.append((done, index.run(work), "", False))
+                    results.append((done, index.run(work), None, False))
                 except Exception as error:  # noqa: BLE001 - as above
-                    reason = describe_index_error(error, "read")
-                    results.append((done, None, reason, classify_error(error) is ErrorClass.BROKEN))
+                    is_broken = classify_error(error) is ErrorClass.BROKEN
+                    results.append((done, None, explain_index_error(error, "read"), is_broken))
                     self._on_error(error)
                 finally:
                     self._running.end(number)

@@ -20,7 +20,7 @@ from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.space.free_space import FreeSpace, JournalUsage
-from cluster.engine.os_errors import is_shortage
+from cluster.engine.os_errors import Failure, IndexFault, is_shortage
 from cluster.engine.rows.shards import ShardRows
 
 _LOG_SHARE = 128  # a log file is truncated when it exceeds 1/128 of the file system
@@ -97,22 +97,25 @@ class DriveTasks:
         self._guarded_batch = self._commits.durable
         may_sleep = is_idle and self._throttle.switch.closed_seconds(self._runtime.wall_ms()) > 0
 
-        def check() -> tuple[DriveState, str] | None:
+        def check() -> tuple[DriveState, Failure] | None:
             if self._directory.external and (reason := self._directory.external.check()):
-                return DriveState.WRONG, reason
+                return DriveState.WRONG, Failure(reason, IndexFault.UNAVAILABLE)
             if may_sleep and self._directory.guard.is_unchanged():
                 return None
             self._directory.small_files.remember()  # while the page cache still has the new ones
-            return self._directory.guard.check()
+            if fault := self._directory.guard.check():
+                state, reason = fault
+                return state, Failure(reason)
+            return None
 
         fault = await self._threads.run(check)
         if fault is None:
             return
-        state, reason = fault
+        state, failure = fault
         if state is DriveState.FAULTY:
-            self._health.fail(reason, DiskErrorKind.READ)
+            self._health.fail(failure, DiskErrorKind.READ)
         else:
-            self._health.take_out(state, reason)
+            self._health.take_out(state, failure.reason, failure.index_fault)
 
     def must_watch_space(self) -> bool:
         """Returns whether the free space needs frequent measurements even without commits."""

@@ -1,7 +1,5 @@
 """Records and logs the errors of a drive's disk, whether or not the drive is open."""
 
-import errno
-import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -13,10 +11,15 @@ from cluster.base.runtime import Runtime
 from cluster.drives.disk_errors import DiskErrorKind, DiskErrors, ErrorHistory
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.space.ballast import BALLAST_FILE
-from cluster.engine.os_errors import INDEX_DAMAGED, INDEX_UNAVAILABLE
+from cluster.engine.os_errors import Failure, IndexFault
 from cluster.state.locations import DriveLocation
 
 _EVENTS_PER_MINUTE = 10  # a dying disk must not flood the log
+# Even a commit can fail on a page that it reads.
+_DAMAGE_KINDS: dict[IndexFault | None, DiskErrorKind] = {
+    IndexFault.CORRUPT: DiskErrorKind.CHECKSUM,
+    IndexFault.UNREADABLE: DiskErrorKind.READ,
+}
 
 
 class DiskErrorCounted(msgspec.Struct, frozen=True):
@@ -53,9 +56,20 @@ class ErrorCounter:
         `place` names what is damaged, and counts only once, however often it is met. An error without a place always
         counts. The events are limited to ten a minute.
         """
-        now_ms = self._runtime.wall_ms()
         text = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
-        external = self._find_external(place or text)
+        is_in_index = place.startswith((INDEX_FILE, BALLAST_FILE))
+        self._count(root, kind, place, text, is_in_index=is_in_index)
+
+    def add_failure(self, root: DriveLocation, failure: Failure, attempted: DiskErrorKind) -> None:
+        """Counts the failure of a read or a write that takes the drive out of service, or keeps it out."""
+        kind = _DAMAGE_KINDS.get(failure.index_fault, attempted)
+        self._count(root, kind, "", failure.reason, is_in_index=failure.index_fault is not None)
+
+    def _count(
+        self, root: DriveLocation, kind: DiskErrorKind, place: str, text: str, *, is_in_index: bool
+    ) -> None:
+        now_ms = self._runtime.wall_ms()
+        external = self.index_place if is_in_index else None
         before = self.index_history if external else self.history
         history = before.add(kind, place, f"{place}: {text}" if place else text, now_ms)
         if external:
@@ -79,18 +93,14 @@ class ErrorCounter:
                 )
             )
 
-    def name_device(self, reason: str) -> str | None:
-        """Returns the device that the reason for an outage concerns, if it is known."""
-        external = self._find_external(reason)
-        if external is None and INDEX_UNAVAILABLE in reason:
+    def name_device(self, index_fault: IndexFault | None) -> str | None:
+        """Returns the device that an outage concerns, if it is known."""
+        if index_fault is not None and self.index_place is not None:
+            _, device = self.index_place
+            return device or None
+        if index_fault is IndexFault.UNAVAILABLE:
             return None
-        device = external[1] if external else self.device
-        return device or None
-
-    def _find_external(self, what: str) -> tuple[Path, str] | None:
-        """Returns `index_place` if a place or a reason concerns the index."""
-        of_index = (INDEX_FILE, BALLAST_FILE, "the index ", INDEX_UNAVAILABLE)
-        return self.index_place if what.startswith(of_index) else None
+        return self.device or None
 
     def summarize(self) -> DiskErrors:
         """Returns the errors for the drive's status."""
@@ -102,10 +112,3 @@ class ErrorCounter:
             return None
         _, device = self.index_place
         return self.index_history.summarize(self._runtime.wall_ms(), device)
-
-
-def classify_outage(reason: str, attempted: DiskErrorKind) -> DiskErrorKind:
-    """Returns the kind of error to count for an outage. Even a commit can fail on a page that it reads."""
-    if not reason.startswith(INDEX_DAMAGED):
-        return attempted
-    return DiskErrorKind.READ if os.strerror(errno.EIO) in reason else DiskErrorKind.CHECKSUM

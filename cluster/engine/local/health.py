@@ -15,8 +15,8 @@ from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ANSWERING, FULL, DriveError, DriveFullError, DriveState
-from cluster.engine.local.error_counter import ErrorCounter, classify_outage
-from cluster.engine.os_errors import ErrorClass, classify_error
+from cluster.engine.local.error_counter import ErrorCounter
+from cluster.engine.os_errors import ErrorClass, Failure, IndexFault, classify_error
 from cluster.state.locations import DriveLocation
 
 _OUT = frozenset(DriveState) - ANSWERING
@@ -64,6 +64,7 @@ class DriveHealth:
         self._when_out: tuple[Callable[[str], None], ...] = ()
         self.state = DriveState.ACTIVE
         self.reason = ""
+        self.index_fault: IndexFault | None = None  # if that has taken the drive out of service
         self.out_of_service = trio.Event()  # `state` and `reason` say why
         self.on_change: Callable[[], None] = lambda: None  # of the state, or any new error
         self._damaged = 0
@@ -79,12 +80,15 @@ class DriveHealth:
         self.reason = reason
         self.on_change()
 
-    def take_out(self, state: DriveState, reason: str) -> None:
+    def take_out(
+        self, state: DriveState, reason: str, index_fault: IndexFault | None = None
+    ) -> None:
         """Takes the drive out of service. It acknowledges nothing afterwards, and all waiting callers get an error."""
         if self.state in _OUT:
             return
+        self.index_fault = index_fault
         self._leave(state, reason)
-        device = self.errors.name_device(reason)
+        device = self.errors.name_device(index_fault)
         self._emit(DriveTakenOut(self._drive, str(self._root), state, reason, device))
 
     def leave_for_move(self) -> None:
@@ -98,14 +102,14 @@ class DriveHealth:
             call(reason)
         self.out_of_service.set()
 
-    def fail(self, reason: str, kind: DiskErrorKind | None = None) -> None:
+    def fail(self, failure: Failure, kind: DiskErrorKind | None = None) -> None:
         """Takes the drive out of service as FAULTY, which it remains until it is verified or replaced.
 
         With `kind`, this counts as one error of the disk, however many calls fail together.
         """
         if kind is not None and self.state not in _OUT:
-            self.report_error(classify_outage(reason, kind), "", reason)
-        self.take_out(DriveState.FAULTY, reason)
+            self.errors.add_failure(self._root, failure, kind)
+        self.take_out(DriveState.FAULTY, failure.reason, failure.index_fault)
 
     def report_error(self, kind: DiskErrorKind, place: str, error: Exception | str) -> None:
         """Counts and logs an error of the disk, without changing the drive's state. Call it on the Trio thread.
@@ -153,5 +157,5 @@ class DriveHealth:
                 self.set_fullness(DriveState.READONLY)
             return DriveFullError(str(error))
         if kind is ErrorClass.BROKEN:
-            self.fail(f"a write failed: {error}", DiskErrorKind.WRITE)
+            self.fail(Failure(f"a write failed: {error}"), DiskErrorKind.WRITE)
         return DriveError(str(error))

@@ -23,7 +23,7 @@ from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
 from cluster.engine.local.index_damage.journal.writer import RewriteInterruptedError
 from cluster.engine.local.space.free_space import FreeSpace
 from cluster.engine.local.space.garbage import GarbageCollector
-from cluster.engine.os_errors import ErrorClass, classify_error, describe_index_error
+from cluster.engine.os_errors import ErrorClass, classify_error, explain_index_error
 
 JOURNAL_PENDING = "it is being written"
 _NO_SPACE = (
@@ -173,7 +173,7 @@ class JournalTasks:
             # If the journal had the same fault, the drive would otherwise do nothing but rebuild its index.
             if journal.is_current and trio.current_time() > self._rebuilt_at + _LAST_RETRY_SECONDS:
                 raise
-            self._set_obstacle(describe_index_error(error, "read"))
+            self._set_obstacle(explain_index_error(error, "read").reason)
         await trio.sleep(self._retry_seconds)
         self._retry_seconds = min(2 * self._retry_seconds, _LAST_RETRY_SECONDS)
 

@@ -64,8 +64,8 @@ class StoredLog:
                             return int(value)
         return 0
 
-    def describe_loss(self, *, has_last_commit: bool = False) -> str:
-        """Says why the log lacks commits, or returns "".
+    def find_loss(self, *, has_last_commit: bool = False) -> DamagedIndexError | None:
+        """Returns the error that says why the log lacks commits, if it does.
 
         An unreadable end counts as such a loss, unless the caller knows that the last commit lies before it.
         """
@@ -75,8 +75,9 @@ class StoredLog:
         error = next((self.unreadable[page] for page in pages if page in self.unreadable), None)
         if self._lacks_header or self.end.drops_commits or (error and not has_last_commit):
             what = f"cannot be read ({error.strerror})" if error else "fails its checksum"
-            return f"its log {what} at byte {start}, so the commits from there on are lost"
-        return ""
+            message = f"its log {what} at byte {start}, so the commits from there on are lost"
+            return DamagedIndexError(message, is_unreadable=error is not None)
+        return None
 
     def _read(self, start: int, stop: int) -> bytes:
         """Returns a range of the file, with zeros for its unreadable pages. Direct I/O reads only whole pages."""
@@ -126,9 +127,9 @@ def _prepare_log(index: Path, files: FileOps, checkpointed: int, last_commit: in
     if log.unreadable and not can_read(index.parent, files):
         raise log.unreadable[min(log.unreadable)]
     has_last_commit = last_commit is not None and (log.last_commit or checkpointed) >= last_commit
-    loss = log.describe_loss(has_last_commit=has_last_commit)
-    if loss:
-        raise DamagedIndexError(loss)
+    loss = log.find_loss(has_last_commit=has_last_commit)
+    if loss is not None:
+        raise loss
     if log.unreadable:
         os.truncate(path, offset_of_frame(log.end.committed))
         files.evict(path)

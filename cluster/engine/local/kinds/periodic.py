@@ -17,8 +17,9 @@ from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.os_errors import (
     ErrorClass,
+    Failure,
     classify_error,
-    describe_index_error,
+    explain_index_error,
     is_write_error,
 )
 from cluster.engine.running_calls import RunningCalls
@@ -105,11 +106,11 @@ class PeriodicJobs:
             except (OSError, apsw.Error) as error:
                 if classify_error(error) is ErrorClass.BROKEN:
                     if isinstance(error, OSError):
-                        reason = f"the drive's files: {error}"
+                        failure = Failure(f"the drive's files: {error}")
                     else:
-                        reason = describe_index_error(error, "checked")
+                        failure = explain_index_error(error, "checked")
                     kind = DiskErrorKind.WRITE if is_write_error(error) else DiskErrorKind.READ
-                    self._health.fail(reason, kind)
+                    self._health.fail(failure, kind)
 
         name = f"{job.__qualname__} of {self._root}"
         await run_isolated(work, task=name, emit=self._runtime.emit)

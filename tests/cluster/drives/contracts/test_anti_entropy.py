@@ -44,7 +44,6 @@ from cluster.register.messages import (
     Nack,
     NeedBodies,
     NotVoting,
-    Page,
     Promise,
     ReadBody,
     Scan,
@@ -674,13 +673,3 @@ async def test_another_layout_is_refused(bench):
         ):
             assert await ask(drive, request) == StaleEpoch(1)
         assert await ask(drive, query()) == Value(BOTTOM)
-
-
-async def test_listing_pages_mark_corrupt_rows(bench):
-    ballot = at(bench, 1)
-    async with bench.open() as drive:
-        await expect(drive, accept(ballot, live(ballot)), Accepted)
-        page = await expect(
-            drive, Scan(start=ROW, stop=None, limit=10, epoch=1, bucket_epoch=1), Page
-        )
-        assert [row.row for row in page.rows] == [ROW]

@@ -22,7 +22,7 @@ class Drive:
 
         def begin(batch, landed):
             self.sizes.append(len(batch.bodies))
-            nursery.start_soon(later, COMMIT_SECONDS, landed, batch, "")
+            nursery.start_soon(later, COMMIT_SECONDS, landed, batch, None)
 
         self.commits = GroupCommit(
             begin, lambda call: nursery.start_soon(later, 0, call), print, incarnation=1

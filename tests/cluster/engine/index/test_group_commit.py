@@ -221,7 +221,7 @@ async def test_abandoning_a_hung_commit_notifies_its_waiters_once(commits, disk,
     commits.fail("it hangs")
     commits.fail("again")
     assert reported == [("a", False), ("b", False)]
-    assert failures == ["it hangs"]
+    assert [failure.reason for failure in failures] == ["it hangs"]
     disk.gate.release(10)
     await until(lambda: disk.batches)
     await trio.sleep(0.02)

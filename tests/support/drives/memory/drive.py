@@ -38,6 +38,7 @@ from cluster.engine.index.group_read import Deliver, GroupRead, Read, Result
 from cluster.engine.index.incarnations import INCARNATIONS, Incarnations
 from cluster.engine.index.reads.queries import SLICE_SECONDS
 from cluster.engine.index.rows import Batch, ShardRow
+from cluster.engine.os_errors import Failure
 from cluster.engine.rows.layout_copy import LayoutCopy, state_by_vote
 from cluster.engine.rows.outdated_rows import OutdatedRows
 from cluster.engine.rows.queues.outbox import Outbox
@@ -182,24 +183,24 @@ class MemoryDrive:
     def _commit(self, start: int, batch: Batch, landed: OnCommitted) -> None:
         def notify() -> None:
             if start == self._starts:
-                landed(batch, error)
+                landed(batch, failure)
 
         if start != self._starts:
             return
         if self.faults.fsync_fails or self.hits_eio():
-            error, self._failed_batch = "fsync failed", batch
+            failure, self._failed_batch = Failure("fsync failed"), batch
         else:
             self.disk.index.apply(batch)
-            error, batch.is_written = "", True
+            failure, batch.is_written = None, True
         if _NOTICE_SECONDS:
             self._later(_NOTICE_SECONDS, notify)
         else:
             notify()
 
-    def _commit_failed(self, start: int, reason: str) -> None:
+    def _commit_failed(self, start: int, failure: Failure) -> None:
         if start == self._starts and self._state is not DriveState.MISSING:
-            self._set_state(DriveState.FAULTY, reason)
-            self._reads.fail(reason)
+            self._set_state(DriveState.FAULTY, failure.reason)
+            self._reads.fail(failure.reason)
 
     def _begin_reads(self, start: int, reads: list[Read], deliver: Deliver) -> None:
         def answer() -> None:
@@ -215,7 +216,7 @@ class MemoryDrive:
 
     def _read_index(self, reads: list[Read]) -> list[Result]:
         index = _IndexWithShards(self)
-        return [(done, work(index), "", False) for work, done in reads]
+        return [(done, work(index), None, False) for work, done in reads]
 
     async def _wait(self, seconds: float) -> None:
         await trio.sleep(self._about(seconds))

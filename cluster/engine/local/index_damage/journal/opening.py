@@ -31,11 +31,12 @@ from cluster.engine.local.index_damage.log_check import read_checkpointed_value
 from cluster.engine.local.opened_mark import was_opened
 from cluster.engine.local.space.ballast import BALLAST_FILE
 from cluster.engine.os_errors import (
-    INDEX_DAMAGED,
     DamagedIndexError,
     ErrorClass,
     classify_error,
-    describe_index_error,
+    describe_damage,
+    explain_index_error,
+    is_bad_sector,
 )
 from cluster.engine.rows.layout_copy import read_layout
 
@@ -207,7 +208,7 @@ class IndexOpening:
             self._recover().close(checkpoint=False)
         except apsw.CorruptError as error:
             advice = _OUTDATED.format(_describe(error), self._root / INDEX_FILE)
-            raise DamagedIndexError(advice) from error
+            raise DamagedIndexError(advice, is_unreadable=is_bad_sector(error)) from error
         is_copy = index.is_copied or evidence.is_live_copy
         # A crash explains a lag of one commit. A greater one means that the index was rolled back.
         is_behind = index.commit and not is_copy and evidence.lead < -1
@@ -268,7 +269,8 @@ class IndexOpening:
             except apsw.Error as error:
                 if classify_error(error) is not ErrorClass.BROKEN:
                     raise
-                raise DamagedIndexError(_TORN_COPY.format(_describe(error))) from error
+                advice = _TORN_COPY.format(_describe(error))
+                raise DamagedIndexError(advice, is_unreadable=is_bad_sector(error)) from error
 
     def _inspect(self, *, is_copied: bool, was_open: bool) -> FoundIndex:
         """Reads what the index says about its commits, and verifies it if it is small. Damage is part of the result."""
@@ -370,4 +372,4 @@ def _has_content(path: Path) -> bool:
 
 def _describe(error: Exception) -> str:
     """Returns the message for an error of the index, without the prefix that says that it is damaged."""
-    return describe_index_error(error, "read").removeprefix(f"{INDEX_DAMAGED}: ")
+    return describe_damage(error) or explain_index_error(error, "read").reason

@@ -29,7 +29,7 @@ class BadPageError(DamagedIndexError):
 
     def __init__(self, page: int, error: OSError | None = None) -> None:
         what = f"cannot be read from the disk ({error.strerror})" if error else "fails its checksum"
-        super().__init__(f"page {page} of meta.db {what}")
+        super().__init__(f"page {page} of meta.db {what}", is_unreadable=error is not None)
         self.page = page
         self.error = error
 

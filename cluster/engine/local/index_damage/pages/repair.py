@@ -492,7 +492,7 @@ def _choose_cut(
 
 def _unbounded(damage: BadPageError, why: str) -> DamagedIndexError:
     """Returns the error for a damaged page that cannot be cut out, so that the drive has to leave service."""
-    return DamagedIndexError(f"{damage}, and {why}")
+    return DamagedIndexError(f"{damage}, and {why}", is_unreadable=damage.is_unreadable)
 
 
 def is_being_filled(layout: Layout, drive: DriveId) -> bool:

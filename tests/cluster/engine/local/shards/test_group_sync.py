@@ -214,7 +214,8 @@ async def test_a_hung_sync_releases_all_writers_and_its_late_error_is_kept(bench
             await until(lambda: len(errors) == 1 + len(GROUP))
             assert bench.drive.state is DriveState.HUNG
             bench.tools.errors["sync_file", file_of(bench, 1)] = errno.EIO
-        await until(lambda: "Input/output error" in bench.drive.write_error)
+        await until(lambda: bench.drive.write_failure)
+        assert "Input/output error" in bench.drive.write_failure.reason
 
 
 @pytest.mark.parametrize("bench", [GatewayBench], indirect=True)

@@ -89,7 +89,8 @@ async def test_a_call_that_hangs_in_a_gateway_takes_the_drive_out_of_service(ben
         tools.failing = "sync"
         tools.may_end.set()
         await until(lambda: drive.files.report_activity() or not bench.drive._busy_gateways)
-        await until(lambda: "Input/output error" in bench.drive.write_error)
+        await until(lambda: bench.drive.write_failure)
+        assert "Input/output error" in bench.drive.write_failure.reason
 
 
 async def test_a_gateway_stops_waiting_for_a_call_that_hangs(bench):
