@@ -1,11 +1,14 @@
 """Deletes the encryption keys whose waiting period has ended."""
 
 from collections.abc import Callable
+from contextlib import suppress
 
 import msgspec
 import trio
 
 from cluster.access.key_encryption_keys import MAX_DELETION_DAYS
+from cluster.base.errors import UnavailableError
+from cluster.base.wakeups import end_at_beat
 from cluster.node.core import Core
 
 _POLL_SECONDS = 600.0
@@ -18,25 +21,18 @@ class EncryptionKeyDeleted(msgspec.Struct, frozen=True):
     name: str
 
 
-class KeyDeletion:
-    """The deletion of keys, which falls to the one node for which `is_assigned(0)` is true."""
+async def delete_due_keys(core: Core, is_responsible: Callable[[], bool]) -> None:
+    """Deletes the keys that are due, every ten minutes in which this node `is_responsible`. Runs until cancelled.
 
-    def __init__(self, core: Core, is_assigned: Callable[[int], bool]) -> None:
-        self._core = core
-        self._is_assigned = is_assigned
-        self._searched_at = trio.current_time()
-
-    async def step(self) -> None:
-        """Deletes the keys that are due, at most every ten minutes. Raises UnavailableError.
-
-        Like an expiry of objects, a deletion allows for a wrong clock, and can be paused.
-        """
-        core = self._core
-        if core.is_expiry_paused or trio.current_time() < self._searched_at + _POLL_SECONDS:
-            return
-        self._searched_at = trio.current_time()
+    Like an expiry of objects, a deletion allows for a wrong clock, and can be paused.
+    """
+    while True:
+        await trio.sleep(end_at_beat(_POLL_SECONDS))
+        await core.wait_until_expiry_runs()
         now_ms = _find_waited_date_ms(core)
-        if now_ms is not None and self._is_assigned(0):
+        if now_ms is None or not is_responsible():
+            continue
+        with suppress(UnavailableError):  # the next round tries again
             for name in await core.key_encryption_keys.delete_due(now_ms):
                 core.runtime.emit(EncryptionKeyDeleted(name))
 

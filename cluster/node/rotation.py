@@ -23,7 +23,6 @@ from cluster.node.core import Core
 from cluster.node.join.authority import AuthorityKeeper
 from cluster.node.join.member import ClusterMember
 from cluster.node.join.outdated_authority import describe_undone_rotation
-from cluster.node.key_deletion import KeyDeletion
 from cluster.rpc import messages as rpc
 from cluster.rpc.errors import CALL_ERRORS
 from cluster.rpc.node import RemoteNode
@@ -169,8 +168,8 @@ class SecretRotation:
 
     # -- the steps
 
-    async def run(self, is_serving: Callable[[], bool], deletion: KeyDeletion) -> None:
-        """Follows the register and deletes due keys until cancelled, whenever the node has finished its start."""
+    async def run(self, is_serving: Callable[[], bool]) -> None:
+        """Follows the register until cancelled, whenever the node has finished its start."""
         watch = ActivityWatch(self._core.activity)  # a change of the register is a commit
         while True:
             self._woken = trio.Event()
@@ -181,8 +180,6 @@ class SecretRotation:
                         await self._follow_register()
                         is_current = True
                 await self._check_key_server()
-                with suppress(UnavailableError):
-                    await deletion.step()
             _IN_PROGRESS.set(int(self.record.rotation is not None))
             _ROTATED.set(self.record.key_rotated_ms / 1000, ("master-key",))
             _ROTATED.set(self.record.authority_rotated_ms / 1000, ("authority",))

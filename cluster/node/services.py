@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from cluster.node.join.own_entry import keep_own_entry
-from cluster.node.key_deletion import KeyDeletion
+from cluster.node.key_deletion import delete_due_keys
 from cluster.node.running import Node
 from cluster.state.config import Config
 
@@ -14,11 +14,17 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
     core = node.core
     member = node.member
     recorded = node.entry_recorded
-    deletion = KeyDeletion(core, node.is_assigned)
+
+    def is_serving() -> bool:
+        return not node.describe_absence()
+
     services: dict[str, Callable[[], Awaitable[object]]] = {
         "root credentials": node.keyring.follow,
         "files on the drives": node.keep_drive_files,
-        "rotation": partial(node.rotation.run, lambda: not node.describe_absence(), deletion),
+        "rotation": partial(node.rotation.run, is_serving),
+        "deletion of encryption keys": partial(
+            delete_due_keys, core, lambda: is_serving() and node.is_assigned(0)
+        ),
         "state directory": partial(node.state_disk.follow, node.node_drives),
         "outages of drives": node.recent_writes.watch,
     }
