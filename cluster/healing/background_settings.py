@@ -49,22 +49,15 @@ class BackgroundControl:
         self._read_seconds = read_seconds
         self._outdated = Wakeup()
 
-    async def run(self, refresh_layout: Callable[[], Awaitable[None]]) -> None:
-        """Reads the document immediately after each change, and a while after any activity. Runs until cancelled.
-
-        The news of a layout can be lost in the same way, so each poll begins with `refresh_layout`.
-        """
+    async def run(self) -> None:
+        """Reads the document immediately after each change, and a while after any activity. Runs until cancelled."""
         watch = ActivityWatch(self.switch.activity)
-        poll_at = trio.current_time() + self._read_seconds
 
         async def wait_for_poll() -> None:
             await watch.rest()
             await trio.sleep(self._read_seconds)
 
         while True:
-            if trio.current_time() >= poll_at:
-                await refresh_layout()
-                poll_at = trio.current_time() + self._read_seconds
             try:
                 self.switch.apply(await self._document.read())
             except ClusterError:

@@ -113,6 +113,9 @@ class Healing:
         await keep_all_running(
             {
                 "change the layout": self._change_layout,
+                "refresh the layout": partial(
+                    self._every, settings.layout_seconds, self._refresh_layout
+                ),
                 "catch up": partial(self._every, settings.catch_up_seconds, self._catch_up),
                 "anti-entropy scan": partial(
                     self._every, settings.cleanup_seconds, self._scan_rows
@@ -171,14 +174,12 @@ class Healing:
         worked = trio.current_time() - begun
         return max(self._throttle.delay(Priority.REBALANCE, worked), _MIN_DELAY_SECONDS)
 
-    async def refresh_layout(self) -> None:
+    async def _refresh_layout(self) -> None:
         """Polls the layout register, in case the node that changed it died before notifying its peers."""
         try:
             await self._agreement.refresh(self._registers)
         except (LayoutConflictError, LayoutError) as error:
             self._emit(LayoutInDoubt(str(error)))
-        except ClusterError:
-            return  # no quorum now: the next poll tries again
 
     async def _catch_up(self) -> float | None:
         """Brings this node's drives the layout and the rows that they have missed or lost.

@@ -383,7 +383,7 @@ class Core(Coordinator):
                 "rebalancer": partial(self.rebalancer.run, self.spreader, recorder.step),
                 "change feed": self.feed.run,
                 "maintenance": self.maintenance.run,
-                "system documents": partial(self.background.run, self.healing.refresh_layout),
+                "settings of background work": self.background.run,
                 "transport": partial(self._transport.serve, self.server.handle),
             },
             self.runtime.emit,

@@ -5,11 +5,9 @@ import contextlib
 import trio
 from msgspec.structs import replace
 
-from cluster.access.editor import notify_no_peers
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import UploadId
 from cluster.drives.throttle import BackgroundSwitch
-from cluster.healing.background_settings import BackgroundControl
 from cluster.healing.row_repair import for_each
 from cluster.healing.scheduler import Healing
 from cluster.healing.settings import HealingSettings
@@ -30,16 +28,14 @@ UPLOAD = UploadId(b"u" * 16)
 @contextlib.asynccontextmanager
 async def healing_world():
     """The world of the layout driver with healing running, and its events."""
-    settings = HealingSettings(round_seconds=0.5, rows=16)
+    settings = HealingSettings(round_seconds=0.5, rows=16, layout_seconds=7)
     async with world() as w, trio.open_nursery() as nursery:
         events = []
         healing = Healing(
             ME, w.agreement, w.registers, w.layout_drives, ME.__eq__, lambda: w.drives, events.append,
             settings, BackgroundSwitch().throttle(),
         )  # fmt: skip
-        control = BackgroundControl(w.registers, BackgroundSwitch(), notify_no_peers, 7)
         nursery.start_soon(healing.run)
-        nursery.start_soon(control.run, healing.refresh_layout)
         yield w, events
         nursery.cancel_scope.cancel()
 
