@@ -380,7 +380,8 @@ class Core(Coordinator):
                     self.repair.run, self.agreement.wait_changed, self._completion.step
                 ),
                 "recoder": partial(self.recoder.run, self.agreement.wait_changed),
-                "rebalancer": partial(self.rebalancer.run, self.spreader, recorder.step),
+                "rebalancer": partial(self.rebalancer.run, self.spreader),
+                "progress of moves": partial(recorder.run, self.activity),
                 "change feed": self.feed.run,
                 "maintenance": self.maintenance.run,
                 "settings of background work": self.background.run,

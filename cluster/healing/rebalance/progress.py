@@ -4,9 +4,9 @@ The figures are estimates. A position counts as moved in proportion to how far t
 shrunk. That queue fills while the drive copies the rows, so this first phase shows no progress.
 """
 
-import math
 from collections import deque
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Literal, TypeAlias
 
@@ -14,6 +14,8 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
+from cluster.base.activity import ActivitySignal, ActivityWatch
+from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import FULL
@@ -26,7 +28,7 @@ from cluster.metadata.register_client import RegisterClient
 from cluster.topology.changes.code import list_witnesses
 from cluster.topology.safe_steps import SafeSteps
 
-_PERIOD_SECONDS = 4.0  # the least time between two measurements
+_PERIOD_SECONDS = 4.0  # between two measurements
 _WINDOW_SECONDS = 600.0  # over which a rate is measured
 _RATE_SECONDS = 10.0  # no rate is given for a shorter time
 _STALLED_SECONDS = 60.0  # nor after this long without progress
@@ -179,18 +181,22 @@ class MoveRecorder:
         self._runtime = runtime
         self._document = progress_document(registers)
         self._last: MoveProgress | None = None  # None until this node has read it
-        self._measured_at = -math.inf
         self._moving = _Rate()
         self._recoding = _Rate()
 
-    async def step(self) -> None:
-        """Follows a check of the rebalancer. Raises ClusterError."""
-        if self._rebalancer.is_acting:
-            await self._record()
-        else:
-            self._last = None
-            self._moving = _Rate()
-            self._recoding = _Rate()
+    async def run(self, activity: ActivitySignal) -> None:
+        """Runs until cancelled."""
+        watch = ActivityWatch(activity)
+        while True:
+            await trio.sleep(_PERIOD_SECONDS)
+            with suppress(ClusterError):  # no quorum now: the next round tries again
+                if self._rebalancer.is_acting:
+                    await self._record()
+                else:
+                    self._last = None
+                    self._moving = _Rate()
+                    self._recoding = _Rate()
+                await watch.rest()
 
     async def _record(self) -> None:
         """Measures the moves and the recoding, and writes the document if it has changed. Raises ClusterError."""
@@ -201,10 +207,7 @@ class MoveRecorder:
         recoding = RecodingProgress()
         layout = self._registers.layout()
         if layout.has_moves or layout.code_change is not None:
-            if trio.current_time() < self._measured_at + _PERIOD_SECONDS:
-                return  # the rebalancer does not rest during a change, so it will call again
             inventory = await self._rebalancer.take_inventory()
-            self._measured_at = trio.current_time()
             if inventory.layout is not layout or layout is not self._registers.layout():
                 return  # the drives have refused to report under the old epoch
             if layout.has_moves:

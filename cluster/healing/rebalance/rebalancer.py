@@ -7,7 +7,7 @@ race for the same compare-and-set.
 """
 
 import math
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -176,10 +176,8 @@ class Rebalancer:
         self._planned_for: _PlanInputs | None = None
         self._code = CodeChanger(self._ask_drives, runtime, settings)
 
-    async def run(
-        self, spreader: SystemSetSpreader, record_progress: Callable[[], Awaitable[None]]
-    ) -> None:
-        """Runs until cancelled. Each check ends with a step of the `spreader`, and with `record_progress`."""
+    async def run(self, spreader: SystemSetSpreader) -> None:
+        """Runs until cancelled. Each check ends with a step of the `spreader`."""
         watch = ActivityWatch(self._switch.activity)
         while True:
             layout = self._agreement.current
@@ -188,10 +186,6 @@ class Rebalancer:
             with suppress(ClusterError):
                 is_waiting = await self._step(layout)
             is_spreader_waiting = await spreader.step()
-            try:
-                await record_progress()
-            except ClusterError:
-                is_waiting = True
             with trio.CancelScope() as self._idle:
                 if not is_waiting and not is_spreader_waiting:
                     with trio.move_on_at(self._measure_at if self.is_acting else math.inf):
@@ -319,6 +313,7 @@ class Rebalancer:
         optional_entries = [entry for entry in entries if entry.ref in optional]
         if await self._needs_consent(layout, inventory, optional_entries):
             self._new_drives.hold(layout)
+            self._switch.activity.note()  # so that the refusal is published
             optional = set()
         added = urgent | optional
         await self._list(
