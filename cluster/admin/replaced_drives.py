@@ -1,7 +1,7 @@
 """Decides what becomes of a replaced node or drive before its rebuild has ended (I40).
 
 A replaced drive stays in its node's list, so that it is opened if its disk returns, and then serves the shards that its
-replacement still lacks. `NodeDrives.remove_retired` removes it when no position names it any more.
+replacement still lacks. `NodeDrives.follow_layout` removes it when no position names it any more.
 
 A drive or a node that returns at the path or the address of its replacement displaces that, and with it the shards of
 the objects that were written meanwhile. It is therefore taken back only when no object needs the replacement. Until

@@ -1,5 +1,6 @@
 """Adds drives to a running node, and removes those that have lost their position in the layout."""
 
+import math
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -18,14 +19,16 @@ from cluster.node.preparation import write_node_record
 from cluster.state.directory import NODE_FILE, StateDirectory, find_volume
 from cluster.state.durable_files import is_disk_error
 from cluster.state.key_shares import remove_shares
-from cluster.state.late_writes import StateFileNotStored
+from cluster.state.late_writes import write_eventually
 from cluster.state.locations import only_directories
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import placed_drives
 
+_REMOVAL_RETRY_SECONDS = 10.0
+
 
 class NodeDrives:
-    """Changes the drives of one node."""
+    """Changes the drives of one node. `follow_layout` must be running."""
 
     def __init__(
         self, slots: DriveSlots, state: StateDirectory, agreement: LayoutAgreement, runtime: Runtime
@@ -35,7 +38,6 @@ class NodeDrives:
         self._agreement = agreement
         self._runtime = runtime
         self._record_lock = trio.Lock()
-        self.is_record_outdated = False  # the node record still names a retired drive
 
     def locate(self, named: Path) -> Path:
         """Returns the directory of the drive if `named` is a DIR of `node start DIR...`, and otherwise `named`."""
@@ -155,29 +157,37 @@ class NodeDrives:
                 partial(write_node_record, plan, self._state, adding=adding)
             )
 
-    async def remove_retired(self) -> None:
-        """Removes the retiring drives that hold nothing any more.
+    async def follow_layout(self) -> None:
+        """Removes retiring drives once they hold nothing. Runs until cancelled.
 
-        If the disk of the state directory is full or fails, the next call writes the node record.
+        If the disk of the state directory is full or fails, it repeats the write of the node record until that works.
         """
-        try:
-            await self._remove_empty_drives()
-            if self.is_record_outdated:
-                await self._write_record()
-        except OSError as error:
-            if not is_disk_error(error):
-                raise
-            if not self.is_record_outdated:
+        while True:
+            drives = self._slots.by_id
+            layout = self._agreement.current
+            try:
+                await self._remove_empty_drives()
+            except OSError as error:
+                if not is_disk_error(error):
+                    raise
                 path = self._state.path / NODE_FILE
-                self._runtime.emit(StateFileNotStored(str(path), str(error.strerror)))
-            self.is_record_outdated = True
-        else:
-            self.is_record_outdated = False
+                await write_eventually(path, self._finish_removals, self._runtime.emit)
+            if self._slots.by_id is drives and self._agreement.current is layout:
+                with trio.move_on_after(_REMOVAL_RETRY_SECONDS if self._find_empty() else math.inf):
+                    await self.wait_changed()
 
-    async def _remove_empty_drives(self) -> None:
+    async def _finish_removals(self) -> None:
+        await self._remove_empty_drives()
+        await self._write_record()
+
+    def _find_empty(self) -> set[DriveId]:
+        """Returns this node's retiring drives that hold nothing any more."""
         layout = self._agreement.current
         leaving = {entry.drive for entry in layout.drives if entry.state == "retiring"}
-        for drive in (leaving - placed_drives(layout)).intersection(self._slots.by_id):
+        return (leaving - placed_drives(layout)).intersection(self._slots.by_id)
+
+    async def _remove_empty_drives(self) -> None:
+        for drive in self._find_empty():
             # If no drive can record the removal, this drive stays, without a position.
             with suppress(ConfigError):
                 await self.remove(drive)

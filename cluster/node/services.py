@@ -25,7 +25,9 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
         "deletion of encryption keys": partial(
             delete_due_keys, core, lambda: is_serving() and node.is_assigned(0)
         ),
-        "state directory": partial(node.state_disk.follow, node.node_drives),
+        "retired drives": node.node_drives.follow_layout,
+        "disk of the state directory": partial(node.state_disk.follow, node.node_drives),
+        "scrub of the state directory": partial(node.state_disk.scrub.run, core.background.switch),
         "outages of drives": node.recent_writes.watch,
     }
     if member is not None:

@@ -13,7 +13,6 @@ import trio
 
 from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ConfigError
-from cluster.base.wakeups import wait_for_any
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.statuses import ask_statuses
@@ -95,27 +94,18 @@ class StateDisk:
         return await self._core.runtime.offload(partial(self._holds, directory))
 
     async def follow(self, node_drives: NodeDrives) -> None:
-        """Keeps the state directory current and intact, until cancelled.
-
-        Each round takes the retired drives out of the node record, scrubs the directory if that is due, and brings the
-        spare record up to date.
-        """
+        """Calls `refresh` whenever the drives or the layout have changed, and after activity. Runs until cancelled."""
         await self._find_sharers()
-        switch = self._core.background.switch
         watch = ActivityWatch(self._core.activity)
         while True:
             drives = self._slots.by_id
             layout = self._core.layout
-            await node_drives.remove_retired()
-            await self.scrub.scrub_if_due(switch)
             await self.refresh()
-            if not (self.spare_problem or self.scrub.unrepaired or node_drives.is_record_outdated):
+            if not self.spare_problem:
                 await watch.rest()  # it ends at once if the drives or the layout have changed
-            is_unchanged = self._slots.by_id is drives and self._core.layout is layout
-            if is_unchanged and not self.scrub.is_due(switch):
-                await wait_for_any(
-                    node_drives.wait_changed, switch.wait_changed, seconds=_POLL_SECONDS
-                )
+            if self._slots.by_id is drives and self._core.layout is layout:
+                with trio.move_on_after(_POLL_SECONDS):
+                    await node_drives.wait_changed()
 
     async def _find_sharers(self) -> None:
         """Finds all `sharers`. A drive that is not open cannot report its disk, so its directory is examined."""

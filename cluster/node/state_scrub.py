@@ -32,31 +32,28 @@ class StateScrub:
         self._state = state
         self._runtime = runtime
         self.unrepaired: list[FileDamage] = []
-        self._request: int | None = None  # the last request for a scrub that a pass has met
-        self._scrubbed_at = 0.0
 
-    def is_due(self, switch: BackgroundSwitch) -> bool:
-        """Returns whether a pass should begin. Only a routine one waits for the scrub window."""
-        if switch.scrub_request != self._request:
-            return True
-        age = trio.current_time() - self._scrubbed_at
-        if self.unrepaired:
-            return age >= _RETRY_SECONDS
-        return age >= _PERIOD_SECONDS and not switch.closed_seconds(self._runtime.wall_ms())
-
-    async def scrub_if_due(self, switch: BackgroundSwitch) -> None:
-        """Makes the next pass of a running node, if it is due. The first one is due at once."""
-        if self.is_due(switch):
-            self._request = switch.scrub_request
-            self._scrubbed_at = trio.current_time()
+    async def run(self, switch: BackgroundSwitch) -> None:
+        """Creates the mirror, and scrubs until cancelled."""
+        while True:
+            request = switch.scrub_request
             await self.scrub(creates_mirror=True)
+            with trio.move_on_after(_RETRY_SECONDS if self.unrepaired else _PERIOD_SECONDS):
+                while switch.scrub_request == request:
+                    await switch.wait_changed()
+            # A routine pass waits for the scrub window. A requested one, or the retry of a repair, does not.
+            while switch.scrub_request == request and not self.unrepaired:
+                seconds_until_window = switch.closed_seconds(self._runtime.wall_ms())
+                if not seconds_until_window:
+                    break
+                await switch.sleep(seconds_until_window)
 
     async def scrub(self, *, creates_mirror: bool = False) -> None:
         """Checks each state file and its copy in the mirror directory, and repairs either from the other.
 
         It logs the damage that is new, and keeps in `unrepaired` what an obstacle has kept it from repairing. With
         `creates_mirror`, it first creates the mirror directory if that is missing. The pass at startup only
-        repairs the files before they are read, and leaves that to `scrub_if_due`.
+        repairs the files before they are read, and leaves that to `run`.
         """
         work = partial(self._scrub, creates_mirror=creates_mirror)
         damages, device = await trio.to_thread.run_sync(work, abandon_on_cancel=True)
