@@ -97,6 +97,14 @@ class CopySuspicion:
         if not self._core.outbound.sign_of_copy:
             await self._record()
 
+    async def follow_drives(self) -> None:
+        """Calls `note_drives` whenever a drive is added or returns. Runs until cancelled."""
+        while True:
+            drives = self._slots.by_id
+            await self.note_drives()
+            if self._slots.by_id is drives:
+                await self._slots.wait_changed()
+
     async def lift_if_cleared(self) -> None:
         """Lifts a suspicion if a peer is up that is not suspected itself."""
         core = self._core

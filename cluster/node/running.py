@@ -163,8 +163,8 @@ class Node:
         if self.member is not None and self.member.join_server is not None:
             self.open_joining()
 
-    async def keep_drive_files(self) -> None:
-        """Keeps on each drive a share of the master key that fits the code, the node's key, and where the drive is.
+    async def keep_key_shares(self) -> None:
+        """Keeps a share of the master key that fits the code, and a copy of the node's key, on each drive.
 
         Runs until cancelled.
         """
@@ -175,7 +175,6 @@ class Node:
             if self.member is not None:
                 roots = self.slots.find_open_directories()
                 await copy_node_key(self.member.identity, roots, self.core.runtime)
-            await self.suspicion.note_drives()
             with trio.move_on_after(math.inf if is_done else _SHARES_RETRY_SECONDS):
                 while self.slots.by_id is drives and self.layout.k == k:
                     await self.node_drives.wait_changed()

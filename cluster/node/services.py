@@ -20,7 +20,8 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
 
     services: dict[str, Callable[[], Awaitable[object]]] = {
         "root credentials": node.keyring.follow,
-        "files on the drives": node.keep_drive_files,
+        "key shares": node.keep_key_shares,
+        "whereabouts of drives": node.suspicion.follow_drives,
         "rotation": partial(node.rotation.run, is_serving),
         "deletion of encryption keys": partial(
             delete_due_keys, core, lambda: is_serving() and node.is_assigned(0)
@@ -33,7 +34,7 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
     if member is not None:
         services |= {
             "joining": member.serve_joining,
-            "files on the drives": partial(member.with_each_identity, node.keep_drive_files),
+            "key shares": partial(member.with_each_identity, node.keep_key_shares),
             "own entry": partial(
                 member.with_each_identity, partial(member.keep_entry, recorded, node.plan)
             ),
