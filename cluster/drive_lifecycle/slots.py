@@ -4,7 +4,7 @@ Slots can be added and removed while the node runs. While a drive is unusable, a
 slot's SlotKeeper decides when to reopen it.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -71,8 +71,6 @@ class DriveSlots:
         self.search_seconds = search_seconds
         # Whether a partition of the drive cannot do without it, which overrides flap damping.
         self.is_needed: Callable[[DriveId], bool] = lambda _: False
-        self.is_given_up: Callable[[DriveId], bool] = lambda _: False  # by a forced recovery
-        self.store_peer_watermarks: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         self.by_id: Mapping[DriveId, IndexedDrive | AbsentDrive] = {}
         self.keepers: dict[DriveId, SlotKeeper] = {}
         self._running: dict[DriveId, _RunningSlot] = {}
@@ -124,13 +122,12 @@ class DriveSlots:
         await self.store_watermarks()
 
     async def keep_watermarks(self) -> None:
-        """Saves the watermarks of this node and its peers regularly, in case it is killed. Runs until cancelled."""
+        """Saves the watermarks regularly, in case the node is killed. Runs until cancelled."""
         while True:
             with trio.move_on_after(end_at_beat(_WATERMARK_SECONDS)):
                 await self._has_news.wait()
                 await trio.sleep(_STORE_SECONDS)
             await self.store_watermarks()
-            await self.store_peer_watermarks()
 
     def find_open_roots(self, without: DriveId | None = None) -> list[DriveLocation]:
         """Returns the locations of the open drives, which are known to belong to this node."""
@@ -190,12 +187,14 @@ class DriveSlots:
             or (keeper.index_away_since is not None and keeper.index_away_since < long_ago)
         ]
 
-    def find_reusable(self, drive: DriveId | None) -> dict[DriveId, str]:
-        """Returns {drive: fault} if the drive is faulty or abandoned, so that its directory may be reused, else {}."""
+    def find_reusable(
+        self, drive: DriveId | None, given_up: Collection[DriveId]
+    ) -> dict[DriveId, str]:
+        """Returns {drive: fault} if the drive is faulty or `given_up`, so that its directory may be reused, else {}."""
         if drive is None or drive not in self.keepers:
             return {}
         keeper = self.keepers[drive]
-        if keeper.mark is None and self.is_given_up(drive):
+        if keeper.mark is None and drive in given_up:
             return {drive: "it was given up by a forced recovery"}
         if keeper.index_away_since is not None:
             return {drive: INDEX_UNAVAILABLE}

@@ -11,11 +11,17 @@ from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drives.drive import DriveState
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.layout.document import Layout
+from cluster.node.core import Core
 from cluster.node.initial_layout import read_noted_layouts
 from cluster.topology.changes.positions import find_positions
 from cluster.topology.tolerance import partition_tolerates, tolerates
 
 _TRANSIENT_STATES = frozenset({DriveState.HUNG, DriveState.MISSING, DriveState.EXHAUSTED})
+
+
+def is_needed_by(core: Core, drive: DriveId) -> bool:
+    """Returns `is_needed` for what a running node knows now."""
+    return is_needed(core.layout, core.layout_drives.find_down(), drive)
 
 
 def is_needed(layout: Layout, down: Collection[DriveId], drive: DriveId) -> bool:

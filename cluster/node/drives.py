@@ -56,9 +56,8 @@ class NodeDrives:
             raise ConfigError(
                 f"{path} holds the state directory of this node: choose another directory"
             )
-        check = partial(
-            check_new_directory, self._slots.plan, path, self._slots.find_reusable(replacing)
-        )
+        reusable = self._slots.find_reusable(replacing, self._agreement.current.given_up)
+        check = partial(check_new_directory, self._slots.plan, path, reusable)
         return await self._runtime.offload(check) is not None
 
     async def check_mount(self, path: Path) -> None:

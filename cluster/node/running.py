@@ -28,7 +28,6 @@ from cluster.layout.members import EXCLUDED, NOT_A_MEMBER, REMOVED
 from cluster.layout.partitions import SYSTEM
 from cluster.node.copy_suspicion import CopySuspicion
 from cluster.node.core import Core
-from cluster.node.drive_return import is_needed
 from cluster.node.drives import NodeDrives
 from cluster.node.join.copy_refusal import find_refusal
 from cluster.node.join.key_copies import copy_node_key
@@ -95,10 +94,6 @@ class Node:
         self.rotation = SecretRotation(core, keyring, member, self._update_joining)
         self._emit = emit
         self._has_retired_key = False
-        slots.is_needed = lambda drive: is_needed(
-            core.layout, core.layout_drives.find_down(), drive
-        )
-        slots.is_given_up = lambda drive: drive in core.layout.given_up
 
     @property
     def plan(self) -> Plan:

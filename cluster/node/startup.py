@@ -28,7 +28,7 @@ from cluster.metadata.write_locks import ProcessLocks
 from cluster.node.activation import Activation
 from cluster.node.copy_suspicion import CopySuspicion
 from cluster.node.core import Core
-from cluster.node.drive_return import wait_for_open_drive
+from cluster.node.drive_return import is_needed_by, wait_for_open_drive
 from cluster.node.drives import NodeDrives
 from cluster.node.initial_layout import find_layout
 from cluster.node.join.admission import Admission, StartOptions
@@ -133,9 +133,11 @@ async def open_node(
         # No task has run since the port was opened, so no peer has connected without a challenge.
         await _guard_port(core, port, peer_watermarks, start.options.take_over_from)
         if port is not None:
-            slots.store_peer_watermarks = partial(peer_watermarks.store, core)
-            core.on_peer_drive_reopened = slots.store_soon
-            stack.push_async_callback(slots.store_peer_watermarks)
+            services = {"watermarks of peers": partial(peer_watermarks.keep, core)}
+            nursery.start_soon(keep_all_running, services, runtime.emit)
+            stack.push_async_callback(peer_watermarks.store, core)
+        # The drives had to be open before the layout could be read from them.
+        slots.is_needed = partial(is_needed_by, core)
         suspicion = await _start_core(core, config, start.state, slots, nursery)
         node = await _make_node(start, core, slots, port, suspicion)
         await _activate(start, node, nursery)
