@@ -181,7 +181,7 @@ class _Gateway:
         settings = core_settings(
             self._shared.for_process(config),
             self._shared.write_locks,
-            is_restart=self._update.process.is_successor,
+            is_restart=self._update.process.is_restart,
         )
         self._core = GatewayCore(
             state,

@@ -116,7 +116,7 @@ class _Gateway:
     number: int
     channel: GatewayChannel
     counts: ConnectionCounts
-    is_successor: bool  # it replaces one that has died
+    is_restart: bool  # it replaces one that has died
     needed_at: float  # when it was last wanted, or not dispensable
     reported_at: float
     cpu_seconds: float = 0.0  # in that report
@@ -248,7 +248,7 @@ class GatewayPool:
                 number,
                 await self._start_gateway(number),
                 self._shared.connections.for_process(number),
-                is_successor=has_died,
+                is_restart=has_died,
                 needed_at=trio.current_time(),
                 reported_at=trio.current_time(),
             )
@@ -344,7 +344,7 @@ class GatewayPool:
             reloads=self._reloads,
             refusal=node.describe_refusal(),
             takes_clients=self.demand.is_high and gateway.is_introduced,
-            is_successor=gateway.is_successor,
+            is_restart=gateway.is_successor,
             is_stopping=self._is_stopping or gateway.is_dismissed,
             is_drained=self._is_drained or gateway.is_dismissed,
             credentials=credentials,

@@ -9,7 +9,7 @@ from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveError
 from cluster.engine.index.sqlite import CHECKSUM_VFS
 from cluster.engine.local.directory import DriveDirectory
-from cluster.engine.local.external.move import move_index
+from cluster.engine.local.external_index.move import move_index
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.settings import DriveSettings
 

@@ -45,8 +45,8 @@ from cluster.engine.index.schema import IndexVersionError
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.drive import LocalDrive, open_local_drive
 from cluster.engine.local.error_counter import ErrorCounter
-from cluster.engine.local.external.location import IndexUnavailableError
-from cluster.engine.local.external.move import name_place
+from cluster.engine.local.external_index.location import IndexUnavailableError
+from cluster.engine.local.external_index.move import name_place
 from cluster.engine.local.file_system.block_devices import name_device
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.file_system.file_threads import FileThreads

@@ -25,7 +25,7 @@ from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.register.anti_entropy import RowAt
 from cluster.register.changes import DropChanges
 from cluster.register.eras import ANY_EPOCH
-from cluster.register.keys import bucket_of, object_key, owner_row, successor
+from cluster.register.keys import bucket_of, end_of_prefix, object_key, owner_row
 from cluster.register.messages import Scan, ScanRow, Skip, ignore_reply
 from cluster.register.records import PendingChange
 
@@ -102,7 +102,7 @@ async def scan_outboxes(
         )
     except StaleBucketError:
         # `start` is in a deleted bucket. Its changes were queued before that, so the scan skips to the next bucket.
-        following = successor(bucket_of(start))
+        following = end_of_prefix(bucket_of(start))
         if following is None or (stop is not None and following >= stop):
             return [], None
         return [], RowKey(following)
@@ -130,7 +130,7 @@ async def flush_bucket(registers: RegisterClient, bucket: BucketId) -> None:
 
     It first gives the leaders a moment to do so, which avoids duplicates.
     """
-    end = successor(bucket)
+    end = end_of_prefix(bucket)
     start = RowKey(bucket)
     stop = None if end is None else RowKey(end)
     for _ in range(_FLUSH_POLLS):

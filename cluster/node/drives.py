@@ -80,7 +80,7 @@ class NodeDrives:
     async def check_index_disks(self, path: Path) -> None:
         """Raises ConfigError if a new drive would be on a disk with external indexes, which the planner cannot know."""
         indexes = (
-            drive.directory.external
+            drive.directory.external_index
             for drive in self._slots.drives
             if isinstance(drive, LocalDrive)
         )

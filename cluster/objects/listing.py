@@ -19,7 +19,7 @@ from cluster.objects.model import (
 )
 from cluster.objects.spill.listing import read_versions, versions_after
 from cluster.objects.spill.registers import resolve_version
-from cluster.register.keys import MAX_OBJECT_KEY, end_of, object_key, object_row, successor
+from cluster.register.keys import MAX_OBJECT_KEY, end_of, end_of_prefix, object_key, object_row
 from cluster.register.records import KeyState, Version, decode_outline
 from cluster.register.version_ids import ORDER_BYTES, is_unresolved
 
@@ -128,7 +128,7 @@ class _VersionPage:
         cut = key.find(self._delimiter, len(self._prefix)) if self._delimiter else -1
         if cut >= 0:
             common_prefix = key[: cut + len(self._delimiter)]
-            self.after_prefix = successor(common_prefix)
+            self.after_prefix = end_of_prefix(common_prefix)
             self.entries.append(VersionEntry(key=common_prefix))
             return
         behind = self._start.behind if key == self._start.key else None
@@ -182,6 +182,6 @@ async def _entries(
 def position_after(last: VersionEntry) -> VersionPosition | None:
     """Returns the position after an entry, at which the next page starts, or None if nothing can follow it."""
     if last.version is None:
-        end = successor(last.key)
+        end = end_of_prefix(last.key)
         return VersionPosition(end) if end is not None else None
     return VersionPosition(last.key, last.version.order)

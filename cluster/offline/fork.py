@@ -20,7 +20,7 @@ from cluster.drive_lifecycle.fault_marks import MARKS_FILE
 from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_lock import DriveLock
-from cluster.engine.local.external.location import (
+from cluster.engine.local.external_index.location import (
     IndexUnavailableError,
     attach_index,
     check_owner,

@@ -197,12 +197,12 @@ def is_segment(row: RowKey) -> bool:
 
 def end_of(prefix: bytes) -> RowKey:
     """Returns the exclusive end of the range of rows that start with `prefix`, which must not be all 0xff."""
-    end = successor(prefix)
+    end = end_of_prefix(prefix)
     assert end is not None  # a kind byte is never 0xff
     return RowKey(end)
 
 
-def successor(prefix: bytes) -> bytes | None:
+def end_of_prefix(prefix: bytes) -> bytes | None:
     """Returns the smallest byte string above all strings that start with `prefix`, or None if there is none."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else None

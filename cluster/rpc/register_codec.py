@@ -16,7 +16,7 @@ from cluster.register.anti_entropy import (
     SyncPage,
 )
 from cluster.register.fields import MAX_ROW
-from cluster.register.keys import KINDS, SPILL_ROW_BYTES, is_alias, is_part, is_spill, successor
+from cluster.register.keys import KINDS, SPILL_ROW_BYTES, end_of_prefix, is_alias, is_part, is_spill
 from cluster.register.messages import Page, Scan, ScanUploads
 
 _PART_ROW_BYTES = 16 + 1 + 16 + 2
@@ -58,7 +58,7 @@ def fit_bounds(message: _MessageT) -> _MessageT:
         for name in ("start", "stop", "next"):
             bound = getattr(message, name, None)
             if bound is not None and len(bound) > MAX_ROW:
-                message = replace(message, **{name: successor(bound[:MAX_ROW])})
+                message = replace(message, **{name: end_of_prefix(bound[:MAX_ROW])})
     return message
 
 

@@ -56,5 +56,5 @@ def _describe(drive: LocalDrive, inventory: Inventory, mounts: Sequence[Mount]) 
         file_system=mount.kind if mount else "",
         is_rotational=is_rotational(directory.root),
         is_index_rotational=is_rotational(directory.index_root),
-        index_directory=str(directory.index_root.parent) if directory.external else "",
+        index_directory=str(directory.index_root.parent) if directory.external_index else "",
     )

@@ -43,11 +43,11 @@ def test_an_unplugged_disk_is_noticed_without_io(tmp_path, file_system, victim):
             disk.evict([])
             reads = disk.counters().reads
             assert directory.guard.is_unchanged()
-            assert not directory.external.check()
+            assert not directory.external_index.check()
             assert disk.counters().reads == reads
             unplug(disk)
             if victim == "drive":
                 assert not directory.guard.is_unchanged()
                 assert directory.guard.check()[0] is DriveState.FAULTY
             else:
-                assert "Mount its disk" in directory.external.check()
+                assert "Mount its disk" in directory.external_index.check()

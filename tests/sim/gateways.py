@@ -18,8 +18,8 @@ GATEWAYS = 2  # of each node
 class GatewayIncarnation:
     """One gateway process, from its start to its crash, after which its tasks have no effect."""
 
-    def __init__(self, storage: Process, *, is_successor: bool) -> None:
-        self._settings = attrs.evolve(storage.world.settings, is_restart=is_successor)
+    def __init__(self, storage: Process, *, is_restart: bool) -> None:
+        self._settings = attrs.evolve(storage.world.settings, is_restart=is_restart)
         self.storage, self.world, self.node = storage, storage.world, storage.node
         self.died, self.is_serving, self.scope = trio.Event(), trio.Event(), trio.CancelScope()
         self._is_introduced = trio.Event()  # it has had a state that followed its first report
@@ -111,8 +111,8 @@ class GatewayWorld(ClusterWorld):
             self.start_gateway(node, number)
 
     def start_gateway(self, node, number) -> GatewayIncarnation:
-        is_successor = (node, number) in self.gateways
-        process = GatewayIncarnation(self.processes[node], is_successor=is_successor)
+        is_restart = (node, number) in self.gateways
+        process = GatewayIncarnation(self.processes[node], is_restart=is_restart)
         self.gateways[node, number] = process
         self._nursery.start_soon(process.run)
         return process

@@ -13,7 +13,7 @@ from cli.minio.volume_reader.files import KeyRange
 from cluster.objects.import_source import ListedPage, PageQuery
 from cluster.objects.listing import position_after
 from cluster.objects.model import Listing, VersionListing, is_page_due
-from cluster.register.keys import successor
+from cluster.register.keys import end_of_prefix
 from cluster.register.records import KeyState
 
 AFTER_KEYS = b"\xff"  # sorts after all keys, which are UTF-8
@@ -85,7 +85,7 @@ class PageImport:
             entries = await PageImport(self._keys, within, key + b"\0").advance()
         if entries:
             self.prefixes.append(prefix)
-        self.frontier = successor(prefix) or AFTER_KEYS
+        self.frontier = end_of_prefix(prefix) or AFTER_KEYS
         return 1 if entries else 0
 
     def _walk(self, start: bytes) -> Iterator[VolumeKey]:
@@ -96,7 +96,7 @@ class PageImport:
             if volume_key.history and key >= start and key.startswith(self._query.prefix):
                 yield volume_key
                 if prefix := self._find_common_prefix(key):
-                    start = successor(prefix) or AFTER_KEYS
+                    start = end_of_prefix(prefix) or AFTER_KEYS
                     keys.start = max(keys.start, _decode_bound(start))
 
     def _find_common_prefix(self, key: bytes) -> bytes:

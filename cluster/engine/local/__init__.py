@@ -8,5 +8,5 @@ to `health`, which takes the drive out of service if a write has failed. `medium
 
 In the background, `background` measures the free space for `space/` and checkpoints the log, `reconciler` finds the
 shard files that a crash has left without a row, and `medium_scrub` verifies the files with the help of `scrub/`.
-`index_damage/` recovers from damage to the index, and `external/` keeps an index on another disk.
+`index_damage/` recovers from damage to the index, and `external_index/` keeps an index on another disk.
 """

@@ -98,7 +98,9 @@ class DriveTasks:
         may_sleep = is_idle and self._throttle.switch.closed_seconds(self._runtime.wall_ms()) > 0
 
         def check() -> tuple[DriveState, Failure] | None:
-            if self._directory.external and (reason := self._directory.external.check()):
+            if self._directory.external_index and (
+                reason := self._directory.external_index.check()
+            ):
                 return DriveState.WRONG, Failure(reason, IndexFault.UNAVAILABLE)
             if may_sleep and self._directory.guard.is_unchanged():
                 return None
@@ -165,7 +167,9 @@ class DriveTasks:
         files = self._files
         return _Measurement(
             reclaimable_bytes=directory.free_pages.measure(free_list_bytes),
-            index_bytes=files.free_bytes(directory.index_root) if directory.external else None,
+            index_bytes=files.free_bytes(directory.index_root)
+            if directory.external_index
+            else None,
             drive_bytes=files.free_bytes(directory.root),
             journal=directory.journal_usage,
             inodes=files.free_inodes(directory.root),
@@ -175,7 +179,7 @@ class DriveTasks:
 
     async def _leave_as_missing(self, error: OSError) -> None:
         """Takes the drive out of service because its free space could not be measured."""
-        if self._directory.external:
+        if self._directory.external_index:
             await self.guard_directory()  # it tells which of the two disks has failed
         reason = f"{self._directory.root} is gone ({error.strerror}): mount the drive"
         self._health.take_out(DriveState.MISSING, reason)
@@ -205,7 +209,7 @@ class DriveTasks:
         if state is before and state not in FULL:
             return
         full_index = None
-        if self._directory.external and self._space.of_index.decide_state(before) in FULL:
+        if self._directory.external_index and self._space.of_index.decide_state(before) in FULL:
             full_index = self._directory.index_root.parent
         self._health.set_fullness(state, lacks_inodes=self._space.lacks_inodes, index=full_index)
 

@@ -20,9 +20,9 @@ from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE, Index
 from cluster.engine.index.whole_tables import check_totals
 from cluster.engine.local.directory_lock import DirectoryGuard, DriveLock
-from cluster.engine.local.external.attachment import ExternalIndex
-from cluster.engine.local.external.location import NEXT_INDEX, find_index
-from cluster.engine.local.external.move import remove_unused
+from cluster.engine.local.external_index.attachment import ExternalIndex
+from cluster.engine.local.external_index.location import NEXT_INDEX, find_index
+from cluster.engine.local.external_index.move import remove_unused
 from cluster.engine.local.file_system.file_ops import FileOps, make_private
 from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.index_damage.copied_index import record_origin
@@ -108,8 +108,8 @@ class DriveDirectory:
             _tidy(root)
             self._locate_index(drive, index_directories, on_error)
             place = self.index_root
-            if self.external:
-                acknowledged = max(acknowledged, self.external.acknowledged)
+            if self.external_index:
+                acknowledged = max(acknowledged, self.external_index.acknowledged)
 
             # The closed index is examined first, because it may have to be rebuilt from the journal.
             _evict_log(place, files)
@@ -144,10 +144,10 @@ class DriveDirectory:
     ) -> None:
         """Finds the directory of the index, and locks it if it is external."""
         self.index_root = find_index(self.root, directories)
-        self.external: ExternalIndex | None = None
+        self.external_index: ExternalIndex | None = None
         if self.index_root != self.root:
-            self.external = ExternalIndex(self.root, self.index_root, drive, self._files)
-            on_error.callback(self.external.release)
+            self.external_index = ExternalIndex(self.root, self.index_root, drive, self._files)
+            on_error.callback(self.external_index.release)
 
     def _open_index(self, recover: Callable[[], Index], on_error: ExitStack) -> None:
         """Opens the connections for commits and for checkpoints, and the descriptors of the index's files."""
@@ -221,8 +221,8 @@ class DriveDirectory:
         if prepared.is_live_copy and prepared.end:
             self.apply(Batch(ctl={RESTORED: b"%d" % prepared.end.entry.time_ms, "clean": b"0"}))
         self.restored_ms = int(self.writer.value(RESTORED) or 0)
-        if self.external:
-            self.external.adopt_index(is_restored=bool(self.restored_ms))
+        if self.external_index:
+            self.external_index.adopt_index(is_restored=bool(self.restored_ms))
 
     def fall_back(self, cluster: ClusterId, grace_ms: int) -> None:
         """In a copy of a running store, replaces the versions whose files are missing by their predecessors.
@@ -248,8 +248,8 @@ class DriveDirectory:
 
     def _note_index(self) -> None:
         """Notes the last commit and the layout on the drive if its index is external, in case that is lost or stale."""
-        if self.external:
-            self.external.note(
+        if self.external_index:
+            self.external_index.note(
                 int(self.writer.value(COMMIT_SEQ) or 0), self.writer.value("layout") or b""
             )
 
@@ -304,7 +304,7 @@ class DriveDirectory:
         try:
             self._commit(batch)  # the failed transaction was rolled back as a whole
         except apsw.FullError:
-            if self.external or not self.journal.stored_bytes:
+            if self.external_index or not self.journal.stored_bytes:
                 self.is_out_of_space = True
                 raise
             self.journal.empty()
@@ -473,8 +473,8 @@ class DriveDirectory:
 
     def release(self) -> None:
         """Unlocks the directory without blocking."""
-        if self.external:
-            self.external.release()
+        if self.external_index:
+            self.external_index.release()
         self._lock.release()
 
 

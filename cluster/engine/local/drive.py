@@ -89,9 +89,9 @@ class LocalDrive(IndexedDrive):
         self._files = files
         super().__init__(directory, opening, threads)
         self.health.errors.index_place = None
-        if directory.external:
+        if directory.external_index:
             self._space.separate_index()
-            self.health.errors.index_place = directory.index_root, directory.external.device
+            self.health.errors.index_place = directory.index_root, directory.external_index.device
         for name, damage in directory.small_files.found_at_opening.items():
             self.health.report_error(DiskErrorKind.of_read(damage), name, damage)
         self._leased: set[ShardKey] = set()
@@ -268,7 +268,7 @@ class LocalDrive(IndexedDrive):
             Follower(seconds, self._follow_commits, self.tasks.must_watch_space),
             Follower(seconds, self.journal.sync),
         ]
-        if self.directory.external:
+        if self.directory.external_index:
             followers.append(Follower(_NOTE_SECONDS, self._note_index))
         return followers
 
@@ -294,15 +294,15 @@ class LocalDrive(IndexedDrive):
 
     async def _note_index(self) -> None:
         """Notes the last commit and the layout on the drive, in case its external index is lost or stale."""
-        assert self.directory.external is not None
+        assert self.directory.external_index is not None
         await self._threads.run(
-            partial(self.directory.external.note, self._commits.durable, self.layout.data)
+            partial(self.directory.external_index.note, self._commits.durable, self.layout.data)
         )
 
     async def status(self) -> DriveStatus:
         """See Drive."""
         status = await super().status()
-        external = self.directory.external
+        external = self.directory.external_index
         if external is None:
             return status
         usage = self._space.of_index.usage

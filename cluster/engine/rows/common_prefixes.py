@@ -6,7 +6,7 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from cluster.base.ids import RowKey
-from cluster.register.keys import successor
+from cluster.register.keys import end_of_prefix
 from cluster.register.messages import ScanRow
 
 ROWS_SEEN = 16_384  # rows read per page at most, even if the page is then short
@@ -56,7 +56,7 @@ def roll_up(
                 listed.append(row)
             elif _may_be_live(row):
                 listed.append(replace(row, rolled_up=True))
-                prefix_end = successor(row.row[: delimiter_offset + len(delimiter)])
+                prefix_end = end_of_prefix(row.row[: delimiter_offset + len(delimiter)])
                 if prefix_end is None:  # no key sorts after this prefix
                     return listed, None
                 skip_to = prefix_end

@@ -16,7 +16,7 @@ from cluster.engine.index.rows import HeadRow, IndexReads, unpack_bodies
 from cluster.engine.rows.register_rows import RegisterRows
 from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import DropFences
-from cluster.register.keys import successor
+from cluster.register.keys import end_of_prefix
 from cluster.register.records import BodyId, Part, decode_state, named_parts
 
 ROWS_AT_A_TIME = 256
@@ -79,7 +79,7 @@ def _read_next_rows(
     bucket: BucketId, index: IndexReads
 ) -> list[tuple[HeadRow, list[Part], set[DataId]]]:
     """Reads some rows of a bucket, each with the parts that it references and the data that it recently removed."""
-    stop = successor(bucket)
+    stop = end_of_prefix(bucket)
     rows = []
     parts_left = _PARTS_AT_A_TIME
     for head in index.scan_heads(

@@ -48,7 +48,7 @@ class ProcessState:
     reloads: int  # how often SIGHUP has reloaded them
     refusal: str  # why all requests get 503; empty if they are served
     takes_clients: bool  # the node's load needs this gateway
-    is_successor: bool  # it replaces a gateway that has died
+    is_restart: bool  # it replaces a gateway that has died
     is_stopping: bool  # it is to exit
     is_drained: bool  # the uploads of other nodes no longer need it
     # The node's certificate, key and CAs, as PEM, or None if it has no peer port.

@@ -6,7 +6,7 @@ from collections import Counter
 import trio
 
 from cluster.metadata.scan import Scanner, Span
-from cluster.register.keys import object_key, object_row, successor
+from cluster.register.keys import end_of_prefix, object_key, object_row
 from cluster.register.messages import Scan
 from tests.support.healing.world import BUCKET, world
 
@@ -14,7 +14,7 @@ from tests.support.healing.world import BUCKET, world
 def whole(delimiter=b""):
     start = object_row(BUCKET, b"")
     return Span(
-        start=start, stop=successor(start), bucket_epoch=1, delimiter=delimiter, prefix_len=len(start)
+        start=start, stop=end_of_prefix(start), bucket_epoch=1, delimiter=delimiter, prefix_len=len(start)
     )  # fmt: skip
 
 

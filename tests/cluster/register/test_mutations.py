@@ -15,9 +15,9 @@ from cluster.register.acceptor import (
 )
 from cluster.register.age_rule import Limits, is_collectable
 from cluster.register.keys import (
+    end_of_prefix,
     object_key,
     object_row,
-    successor,
     system_row,
 )
 from cluster.register.messages import (
@@ -164,8 +164,8 @@ def test_states_survive_their_encoding():
 def test_row_names_are_split_into_their_parts():
     assert object_key(ROW) == b"k"
     assert system_row(b"a") < ROW
-    assert successor(b"a\xff") == b"b"
-    assert successor(b"\xff") is None
+    assert end_of_prefix(b"a\xff") == b"b"
+    assert end_of_prefix(b"\xff") is None
 
 
 # -- the acceptor

@@ -9,13 +9,13 @@ from cluster.base.ids import BucketId, UploadId
 from cluster.engine.index.rows import pack_bodies, unpack_bodies
 from cluster.register.keys import (
     bucket_of,
+    end_of_prefix,
     is_object,
     is_part,
     object_key,
     object_row,
     owner_row,
     part_row,
-    successor,
 )
 from cluster.register.records import (
     Applied,
@@ -113,7 +113,7 @@ def test_row_names_can_be_parsed(key, number):
 
 @given(st.binary(max_size=20), st.binary(max_size=5), st.binary(max_size=20))
 def test_the_successor_of_a_prefix_is_the_upper_bound_of_exactly_its_keys(prefix, more, other):
-    after = successor(prefix)
+    after = end_of_prefix(prefix)
     assert after is None or prefix + more < after
     if not other.startswith(prefix) and other > prefix:
         assert after is not None

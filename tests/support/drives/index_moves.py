@@ -7,8 +7,8 @@ from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.index_move import recover_and_move
 from cluster.engine.index.sqlite import CHECKSUM_VFS
 from cluster.engine.local.directory import DriveDirectory
-from cluster.engine.local.external.location import find_index
-from cluster.engine.local.external.move import name_place
+from cluster.engine.local.external_index.location import find_index
+from cluster.engine.local.external_index.move import name_place
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.settings import DriveSettings
 

@@ -15,7 +15,7 @@ from cluster.layout.partitions import KeySpace
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
 from cluster.register.holdings import Holdings
-from cluster.register.keys import bucket_of, owner_row, part_upload, parts_span, successor
+from cluster.register.keys import bucket_of, end_of_prefix, owner_row, part_upload, parts_span
 from cluster.register.messages import CHOSEN, Failed, ReplyTo, Withdraw
 from cluster.register.order import DELETIONS_KEPT_MS
 from cluster.register.records import decode_state
@@ -107,7 +107,7 @@ def _part_heads(request: ListRows, index: IndexReads) -> tuple[list[HeadRow], Ro
         parts += [head for _, head in heads if head is not None]
         if len(heads) == remaining:
             return parts, _row_after(heads[-1][0])
-        beyond = successor(bucket)
+        beyond = end_of_prefix(bucket)
         if beyond is None:
             return parts, None
         cursor = RowKey(beyond)

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from cluster.base.ids import DriveId
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.local.external.location import is_external
-from cluster.engine.local.external.move import remove_unused
+from cluster.engine.local.external_index.location import has_external_index
+from cluster.engine.local.external_index.move import remove_unused
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.os_errors import ErrorClass, classify_error
 
@@ -55,5 +55,5 @@ def remove_former_indexes(root: Path) -> None:
 
 def _remove_external(root: Path, drive: DriveId, place: Path) -> None:
     """Deletes the external index to which the directory `place` links, if it has such a link."""
-    if is_external(place):
+    if has_external_index(place):
         remove_unused(root, drive, [(place / INDEX_FILE).readlink().parent.parent], root)

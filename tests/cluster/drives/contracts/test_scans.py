@@ -8,14 +8,14 @@ from cluster.base.ids import BucketId, RowKey
 from cluster.engine.index.reads import queries
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
 from cluster.register.changes import NO_CAUSE, Announcement, DropChanges, Subscription, add_change
-from cluster.register.keys import object_key, object_row, successor
+from cluster.register.keys import end_of_prefix, object_key, object_row
 from cluster.register.messages import Accepted, Done, Page, Scan, Skip
 from cluster.register.records import KeyState, decode_state
 from tests.support.drives.benches import BUCKET, accept, at, expect, learn, live, tombstone, version
 from tests.support.drives.memory import index
 
 START = object_row(BUCKET, b"")
-STOP = RowKey(successor(START) or b"")
+STOP = RowKey(end_of_prefix(START) or b"")
 
 
 def scan(start=START, stop=STOP, limit=100, delimiter=b"", prefix=b"", skip=Skip.NOTHING):
@@ -234,7 +234,7 @@ KEYS = st.text("ab/", min_size=1, max_size=5).map(str.encode)
 )
 async def test_rolled_up_pages_match_a_model(bench, rows, limit, prefix):
     """Keys without the delimiter are listed unchanged, and each common prefix by its first witness."""
-    first, last = object_row(BUCKET, prefix), successor(object_row(BUCKET, prefix))
+    first, last = object_row(BUCKET, prefix), end_of_prefix(object_row(BUCKET, prefix))
     expected, seen = [], set()
     for key in sorted(rows):
         if key.startswith(prefix):

@@ -14,7 +14,11 @@ from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import DriveState
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.local.external.location import IndexUnavailableError, find_index, is_external
+from cluster.engine.local.external_index.location import (
+    IndexUnavailableError,
+    find_index,
+    has_external_index,
+)
 from cluster.engine.local.file_system.file_ops import FileOps
 from tests.cluster.engine.local.failing_writes import ALL_ACTIVE, commit
 from tests.cluster.engine.local.slots import SETTINGS, Machine, until
@@ -54,7 +58,7 @@ def test_a_move_can_be_interrupted_at_any_step(root, ssd, before, after, error):
         if files.steps > 0:
             break
     assert step > 6
-    assert is_external(root) == after == len(list(ssd.iterdir()))
+    assert has_external_index(root) == after == len(list(ssd.iterdir()))
 
 
 def test_a_copy_that_reads_back_differently_is_not_used(root, ssd):
@@ -64,7 +68,7 @@ def test_a_copy_that_reads_back_differently_is_not_used(root, ssd):
 
     with pytest.raises(OSError, match="other bytes"):
         move(root, ssd, files=Lying())
-    assert not is_external(root)
+    assert not has_external_index(root)
     assert not any(ssd.iterdir())
 
 
@@ -143,4 +147,4 @@ async def test_a_move_that_hangs_is_reported_and_ends_by_itself(tmp_path, ssd):
             slots.settings = SETTINGS
             resume.set()
         await until(slots, *ALL_ACTIVE)
-        assert slots.drives[0].directory.external
+        assert slots.drives[0].directory.external_index

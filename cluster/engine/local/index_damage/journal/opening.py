@@ -13,7 +13,7 @@ from cluster.engine.index.group_commit import COMMIT_SEQ, describe_rollback
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE, Index
 from cluster.engine.index.whole_tables import check_whole
-from cluster.engine.local.external.location import NEXT_INDEX, switch_index
+from cluster.engine.local.external_index.location import NEXT_INDEX, switch_index
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.index_damage.copied_index import is_backdated, is_index_copied
 from cluster.engine.local.index_damage.journal.choice import COPIED, FoundIndex, JournalEvidence

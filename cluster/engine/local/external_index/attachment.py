@@ -6,8 +6,17 @@ from pathlib import Path
 from cluster.base.ids import DriveId
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_lock import DriveLock, check_file_system
-from cluster.engine.local.external.location import IndexUnavailableError, attach_index, check_owner
-from cluster.engine.local.external.notes import COMMIT_NOTE, LAYOUT_NOTE, read_note, write_note
+from cluster.engine.local.external_index.location import (
+    IndexUnavailableError,
+    attach_index,
+    check_owner,
+)
+from cluster.engine.local.external_index.notes import (
+    COMMIT_NOTE,
+    LAYOUT_NOTE,
+    read_note,
+    write_note,
+)
 from cluster.engine.local.file_system.block_devices import name_device
 from cluster.engine.local.file_system.file_ops import FileOps, make_private
 from cluster.engine.local.opened_mark import mark_opened

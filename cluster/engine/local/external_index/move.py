@@ -19,7 +19,7 @@ from cluster.base.ids import DriveId
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.engine.index.wal_link import find_log
 from cluster.engine.local.directory_lock import DriveLock
-from cluster.engine.local.external.location import (
+from cluster.engine.local.external_index.location import (
     NEXT_INDEX,
     is_owner,
     prepare_link,

@@ -39,7 +39,7 @@ class _Owner(msgspec.Struct, frozen=True):
 _decoder = msgspec.json.Decoder(_Owner)
 
 
-def is_external(root: Path) -> bool:
+def has_external_index(root: Path) -> bool:
     """Returns whether the drive at `root` has its index elsewhere. Raises OSError."""
     return (root / INDEX_FILE).is_symlink()
 
@@ -50,7 +50,7 @@ def find_index(root: Path, directories: Sequence[Path] = ()) -> Path:
     `directories` go before the target of the link, since the disk may be mounted elsewhere now, or may have been copied
     together with the drive. Raises IndexUnavailableError or OSError.
     """
-    if not is_external(root):
+    if not has_external_index(root):
         return root
     linked = (root / (root / INDEX_FILE).readlink()).parent
     problem = ""
