@@ -212,13 +212,20 @@ class DriveSlots:
 
     # -- adding and removing drives
 
-    async def add(self, path: Path, drive_id: DriveId, replacing: DriveId | None = None) -> None:
+    async def add(
+        self,
+        path: Path,
+        drive_id: DriveId,
+        replacing: DriveId | None = None,
+        given_up: Collection[DriveId] = (),
+    ) -> None:
         """Formats a directory as a new drive and opens it. Raises ConfigError.
 
-        The directory must be empty or hold the faulty drive `replacing`, whose index is then deleted.
+        The directory must be empty or hold the drive `replacing`, whose index is then deleted. That drive must be
+        faulty, or among those that a forced recovery has `given_up`.
         """
         async with self._list_lock:
-            faulty = self.find_reusable(replacing)
+            faulty = self.find_reusable(replacing, given_up)
             roots = self.find_open_roots(without=replacing if faulty else None)
             if path in roots:
                 raise ConfigError(f"{path} is a drive that is open")

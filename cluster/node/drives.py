@@ -109,7 +109,8 @@ class NodeDrives:
         is_reused = await self.check_directory(path, replacing)
         drive_id = DriveId(self._runtime.rng.randbytes(16))
         await self._write_record(adding=path)
-        await self._slots.add(path, drive_id, replacing if is_reused else None)
+        given_up = self._agreement.current.given_up
+        await self._slots.add(path, drive_id, replacing if is_reused else None, given_up)
         await self._write_record()
         drive = self._slots.by_id[drive_id]
         if not isinstance(drive, LocalDrive):
