@@ -8,7 +8,6 @@ import trio
 
 from cluster.access.key_encryption_keys import MAX_DELETION_DAYS
 from cluster.base.errors import UnavailableError
-from cluster.base.wakeups import end_at_beat
 from cluster.node.core import Core
 
 _POLL_SECONDS = 600.0
@@ -27,7 +26,7 @@ async def delete_due_keys(core: Core, is_responsible: Callable[[], bool]) -> Non
     Like an expiry of objects, a deletion allows for a wrong clock, and can be paused.
     """
     while True:
-        await trio.sleep(end_at_beat(_POLL_SECONDS))
+        await trio.sleep(_POLL_SECONDS)
         await core.wait_until_expiry_runs()
         now_ms = _find_waited_date_ms(core)
         if now_ms is None or not is_responsible():

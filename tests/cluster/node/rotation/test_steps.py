@@ -234,7 +234,6 @@ async def test_drives_restored_from_before_a_rotation_do_not_lose_the_new_key(tm
 
 async def test_a_node_deletes_a_key_when_its_waiting_period_has_ended(tmp_path, monkeypatch):
     monkeypatch.setattr("cluster.node.key_deletion._POLL_SECONDS", 0.05)
-    monkeypatch.setattr("cluster.base.activity.LONGEST_REST_SECONDS", 0.5)
     monkeypatch.setattr("cluster.access.key_encryption_keys._DAY_MS", 10)
     async with Store(tmp_path).running() as node:
         keys = node.core.key_encryption_keys
