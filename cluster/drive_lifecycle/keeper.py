@@ -61,8 +61,8 @@ from cluster.engine.local.shards.unindexed import UnindexedShards
 from cluster.engine.os_errors import (
     INDEX_DAMAGED,
     ErrorClass,
-    Failure,
     IndexFault,
+    StorageFailure,
     classify_error,
     explain_index_error,
     is_write_error,
@@ -485,7 +485,7 @@ class SlotKeeper:
         is_io_error = classify_failure(failure.index_fault) is FaultKind.IO_ERROR
         if is_io_error and await self._count_io_error(error):
             reason = f"{INDEX_DAMAGED}: the disk keeps failing there, and works elsewhere ({error})"
-            failure = Failure(reason, IndexFault.UNREADABLE)
+            failure = StorageFailure(reason, IndexFault.UNREADABLE)
             self._slot = replace(self._slot, reason=reason)
             self._opening_fault = failure.index_fault
         kind = classify_failure(failure.index_fault)
@@ -642,7 +642,9 @@ def describe_absent(slot: Slot, shards: UnindexedShards | None = None) -> Absent
     return AbsentDrive(status, shards)
 
 
-def explain_opening_error(location: DriveLocation, error: Exception) -> tuple[DriveState, Failure]:
+def explain_opening_error(
+    location: DriveLocation, error: Exception
+) -> tuple[DriveState, StorageFailure]:
     """Returns the state of a drive that has failed to open, and the reason.
 
     The drive is FAULTY unless freeing space, mounting, fixing permissions or retrying could help.
@@ -652,15 +654,15 @@ def explain_opening_error(location: DriveLocation, error: Exception) -> tuple[Dr
             "If the index is lost and other drives work, `storectl drive replace` makes a new one and keeps the shard "
             "files"
         )
-        return DriveState.WRONG, Failure(f"{error}. {advice}", IndexFault.UNAVAILABLE)
+        return DriveState.WRONG, StorageFailure(f"{error}. {advice}", IndexFault.UNAVAILABLE)
     if isinstance(error, apsw.Error):
         failure = explain_index_error(error, "opened")
     else:
-        failure = Failure(f"{location} cannot be opened: {error}")
+        failure = StorageFailure(f"{location} cannot be opened: {error}")
     if isinstance(error, IndexVersionError):
         return DriveState.WRONG, failure
     if classify_error(error) is ErrorClass.FULL:
-        return DriveState.EXHAUSTED, Failure(f"{NO_SPACE_FOR_DELETES}: {failure.reason}")
+        return DriveState.EXHAUSTED, StorageFailure(f"{NO_SPACE_FOR_DELETES}: {failure.reason}")
     code = error.errno if isinstance(error, OSError) else None
     if code in _NO_ACCESS or isinstance(error, apsw.ReadOnlyError | apsw.CantOpenError):
         reason = f"{failure.reason}: give storectl read and write access to it"

@@ -37,7 +37,7 @@ class IndexFault(enum.Enum):
 INDEX_DAMAGE = frozenset({IndexFault.CORRUPT, IndexFault.UNREADABLE})
 
 
-class Failure(msgspec.Struct, frozen=True):
+class StorageFailure(msgspec.Struct, frozen=True):
     """Why an operation of a drive has failed."""
 
     reason: str  # for operators
@@ -94,14 +94,14 @@ def is_damaged_page(error: apsw.Error) -> bool:
     return code in _DAMAGED_READS or code & 0xFF == apsw.SQLITE_CORRUPT
 
 
-def explain_index_error(error: Exception, doing: str) -> Failure:
+def explain_index_error(error: Exception, doing: str) -> StorageFailure:
     """Translates an error of an index. `doing` completes the phrase "the index cannot be", as in "written"."""
     damage = describe_damage(error)
     if not damage:
         reason = f"the index cannot be {doing}: {type(error).__name__}: {error}"
-        return Failure(reason, IndexFault.FAILING)
-    fault = IndexFault.UNREADABLE if is_bad_sector(error) else IndexFault.CORRUPT
-    return Failure(f"{INDEX_DAMAGED}: {damage}", fault)
+        return StorageFailure(reason, IndexFault.FAILING)
+    fault = IndexFault.UNREADABLE if is_unreadable_damage(error) else IndexFault.CORRUPT
+    return StorageFailure(f"{INDEX_DAMAGED}: {damage}", fault)
 
 
 def describe_damage(error: Exception) -> str:
@@ -118,7 +118,7 @@ def describe_damage(error: Exception) -> str:
     return ""
 
 
-def is_bad_sector(error: Exception) -> bool:
+def is_unreadable_damage(error: Exception) -> bool:
     """Returns whether an error is damage of an index that is known to come from sectors which cannot be read."""
     return isinstance(error, DamagedIndexError) and error.is_unreadable
 

@@ -14,7 +14,7 @@ import trio
 from cluster.drives.drive import CommitWatermark
 from cluster.engine.index.commit_delay import CommitDelay, shared_alarms
 from cluster.engine.index.rows import Batch
-from cluster.engine.os_errors import Failure
+from cluster.engine.os_errors import StorageFailure
 
 MAX_BATCH_OPERATIONS = 4096  # beyond this, the drive rejects requests as overloaded
 COMMIT_SEQ = "commit_seq"  # control value: the number of the last durable batch
@@ -24,7 +24,7 @@ _SECOND_COMMIT_OPERATIONS = 64  # operations that justify a second commit within
 _DEFER_SECONDS = 0.1  # the longest that a deferred change waits for another one
 _LATENCY_WEIGHT = 1 / 8  # weight of the latest commit in the moving average
 
-OnCommitted: TypeAlias = Callable[[Batch, Failure | None], None]
+OnCommitted: TypeAlias = Callable[[Batch, StorageFailure | None], None]
 # It must not block, and calls back on the Trio thread.
 _Begin: TypeAlias = Callable[[Batch, OnCommitted], None]
 _Soon: TypeAlias = Callable[[Callable[[], None]], None]  # calls back at the end of this tick
@@ -68,7 +68,7 @@ class GroupCommit:
         self,
         begin: _Begin,
         soon: _Soon,
-        on_failure: Callable[[Failure], None],
+        on_failure: Callable[[StorageFailure], None],
         *,
         incarnation: int,
         durable: int = 0,
@@ -192,7 +192,7 @@ class GroupCommit:
         batch.begun = trio.current_time()
         self._begin(batch, self._on_committed)
 
-    def _on_committed(self, batch: Batch, failure: Failure | None) -> None:
+    def _on_committed(self, batch: Batch, failure: StorageFailure | None) -> None:
         """Handles the end of a commit: notifies those who wait for the batch, and starts the next commit."""
         if self._unannounced and self._unannounced[0] is batch:
             del self._unannounced[0]  # `launch_early` has already counted it as durable
@@ -215,9 +215,9 @@ class GroupCommit:
 
     def fail(self, reason: str) -> None:
         """Stops committing permanently, and reports all outstanding batches to their waiters as lost."""
-        self._stop(Failure(reason))
+        self._stop(StorageFailure(reason))
 
-    def _stop(self, failure: Failure) -> None:
+    def _stop(self, failure: StorageFailure) -> None:
         if self.failed:
             return
         self.failed = failure.reason

@@ -21,7 +21,7 @@ from cluster.base.ids import RowKey
 from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import call_all
 from cluster.engine.index.rows import HeadRow, IndexReads, newest_body
-from cluster.engine.os_errors import Failure
+from cluster.engine.os_errors import StorageFailure
 from cluster.register.messages import WITHDRAWN, Withdraw
 
 _T = TypeVar("_T")
@@ -30,7 +30,7 @@ _MAX_HEADS = 256  # in one read, which must not look like a hung call if every r
 
 Read: TypeAlias = tuple[Callable[[IndexReads], Any], Callable[[Any, str], None]]  # work, done
 # The `done` of a read, its value, its failure if any, and whether that means that the drive is broken.
-Result: TypeAlias = tuple[Callable[[Any, str], None], Any, Failure | None, bool]
+Result: TypeAlias = tuple[Callable[[Any, str], None], Any, StorageFailure | None, bool]
 Deliver: TypeAlias = Callable[[list[Result]], None]
 # It must not block, and calls back on the Trio thread.
 _Begin: TypeAlias = Callable[[list[Read], Deliver], None]
@@ -80,7 +80,7 @@ class GroupRead:
         self,
         begin: _Begin,
         soon: _Soon,
-        on_broken: Callable[[Failure], None] = lambda _: None,
+        on_broken: Callable[[StorageFailure], None] = lambda _: None,
         *,
         begin_scan: _Begin | None = None,
         prefetcher: Prefetcher | None = None,
@@ -253,7 +253,11 @@ class GroupRead:
         call_all((self._answer, result) for result in results)
 
     def _answer(
-        self, done: Callable[[Any, str], None], value: Any, failure: Failure | None, is_broken: bool
+        self,
+        done: Callable[[Any, str], None],
+        value: Any,
+        failure: StorageFailure | None,
+        is_broken: bool,
     ) -> None:
         """Passes one result to its callback, or the drive's error if the drive has failed, even by this read."""
         if failure is not None and is_broken:

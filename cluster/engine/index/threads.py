@@ -10,7 +10,7 @@ from cluster.engine.index.group_commit import OnCommitted
 from cluster.engine.index.group_read import Deliver, Read, Result
 from cluster.engine.index.reads.queries import SqlIndex
 from cluster.engine.index.rows import Batch
-from cluster.engine.os_errors import ErrorClass, Failure, classify_error, explain_index_error
+from cluster.engine.os_errors import ErrorClass, StorageFailure, classify_error, explain_index_error
 from cluster.engine.running_calls import RunningCalls
 
 OnError: TypeAlias = Callable[[Exception], None]  # runs in the thread; the caller is notified too
@@ -52,7 +52,7 @@ class WriterThread:
         """Commits the queued batches until `stop` is called, and reports each outcome to the Trio thread."""
         while (handed := _wait_for_work(self._queue, self._on_idle)) is not None:
             batch, on_committed = handed
-            failure: Failure | None = None
+            failure: StorageFailure | None = None
             number = self._running.begin("a commit")
             try:
                 self._running.injector.check_write()

@@ -20,7 +20,7 @@ from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.space.free_space import FreeSpace, JournalUsage
-from cluster.engine.os_errors import Failure, IndexFault, is_shortage
+from cluster.engine.os_errors import IndexFault, StorageFailure, is_shortage
 from cluster.engine.rows.shards import ShardRows
 
 _LOG_SHARE = 128  # a log file is truncated when it exceeds 1/128 of the file system
@@ -97,17 +97,17 @@ class DriveTasks:
         self._guarded_batch = self._commits.durable
         may_sleep = is_idle and self._throttle.switch.closed_seconds(self._runtime.wall_ms()) > 0
 
-        def check() -> tuple[DriveState, Failure] | None:
+        def check() -> tuple[DriveState, StorageFailure] | None:
             if self._directory.external_index and (
                 reason := self._directory.external_index.check()
             ):
-                return DriveState.WRONG, Failure(reason, IndexFault.UNAVAILABLE)
+                return DriveState.WRONG, StorageFailure(reason, IndexFault.UNAVAILABLE)
             if may_sleep and self._directory.guard.is_unchanged():
                 return None
             self._directory.small_files.remember()  # while the page cache still has the new ones
             if fault := self._directory.guard.check():
                 state, reason = fault
-                return state, Failure(reason)
+                return state, StorageFailure(reason)
             return None
 
         fault = await self._threads.run(check)

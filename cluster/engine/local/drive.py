@@ -59,7 +59,13 @@ from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.reads import ShardReads
 from cluster.engine.local.shards.stage import LocalStage
 from cluster.engine.local.shards.unindexed import UnindexedShards
-from cluster.engine.os_errors import INDEX_DAMAGED, ErrorClass, Failure, IndexFault, classify_error
+from cluster.engine.os_errors import (
+    INDEX_DAMAGED,
+    ErrorClass,
+    IndexFault,
+    StorageFailure,
+    classify_error,
+)
 from cluster.engine.rows.shards import ShardKey
 from cluster.engine.rows.small_shards import row_shard_limit
 from cluster.engine.running_calls import DiskFaultInjector
@@ -196,7 +202,9 @@ class LocalDrive(IndexedDrive):
         Otherwise the loss of the row could be committed, and would reach the journal, too.
         """
         if self.directory.journal.is_current:
-            failure = Failure(f"{INDEX_DAMAGED}: a row fails its checksum", IndexFault.CORRUPT)
+            failure = StorageFailure(
+                f"{INDEX_DAMAGED}: a row fails its checksum", IndexFault.CORRUPT
+            )
             self.health.fail(failure, DiskErrorKind.CHECKSUM)
 
     async def examine_copy(self, work: Callable[[CopiedShards], _T]) -> _T:
@@ -403,7 +411,7 @@ class LocalDrive(IndexedDrive):
     def _judge_write_error(self, error: OSError) -> DriveError:
         """Updates the drive's state after a failed write or sync of a file, and returns the error for the writer."""
         if classify_error(error) is ErrorClass.BROKEN:
-            self.write_failure = self.write_failure or Failure(f"a write failed: {error}")
+            self.write_failure = self.write_failure or StorageFailure(f"a write failed: {error}")
         return self.health.handle_write_error(error)
 
     def note_activity(

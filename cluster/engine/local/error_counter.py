@@ -11,7 +11,7 @@ from cluster.base.runtime import Runtime
 from cluster.drives.disk_errors import DiskErrorKind, DiskErrors, ErrorHistory
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.space.ballast import BALLAST_FILE
-from cluster.engine.os_errors import Failure, IndexFault
+from cluster.engine.os_errors import IndexFault, StorageFailure
 from cluster.state.locations import DriveLocation
 
 _EVENTS_PER_MINUTE = 10  # a dying disk must not flood the log
@@ -60,7 +60,9 @@ class ErrorCounter:
         is_in_index = place.startswith((INDEX_FILE, BALLAST_FILE))
         self._count(root, kind, place, text, is_in_index=is_in_index)
 
-    def add_failure(self, root: DriveLocation, failure: Failure, attempted: DiskErrorKind) -> None:
+    def add_failure(
+        self, root: DriveLocation, failure: StorageFailure, attempted: DiskErrorKind
+    ) -> None:
         """Counts the failure of a read or a write that takes the drive out of service, or keeps it out."""
         kind = _DAMAGE_KINDS.get(failure.index_fault, attempted)
         self._count(root, kind, "", failure.reason, is_in_index=failure.index_fault is not None)

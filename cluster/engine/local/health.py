@@ -16,7 +16,7 @@ from cluster.base.supervision import Emit
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ANSWERING, FULL, DriveError, DriveFullError, DriveState
 from cluster.engine.local.error_counter import ErrorCounter
-from cluster.engine.os_errors import ErrorClass, Failure, IndexFault, classify_error
+from cluster.engine.os_errors import ErrorClass, IndexFault, StorageFailure, classify_error
 from cluster.state.locations import DriveLocation
 
 _OUT = frozenset(DriveState) - ANSWERING
@@ -102,7 +102,7 @@ class DriveHealth:
             call(reason)
         self.out_of_service.set()
 
-    def fail(self, failure: Failure, kind: DiskErrorKind | None = None) -> None:
+    def fail(self, failure: StorageFailure, kind: DiskErrorKind | None = None) -> None:
         """Takes the drive out of service as FAULTY, which it remains until it is verified or replaced.
 
         With `kind`, this counts as one error of the disk, however many calls fail together.
@@ -157,5 +157,5 @@ class DriveHealth:
                 self.set_fullness(DriveState.READONLY)
             return DriveFullError(str(error))
         if kind is ErrorClass.BROKEN:
-            self.fail(Failure(f"a write failed: {error}"), DiskErrorKind.WRITE)
+            self.fail(StorageFailure(f"a write failed: {error}"), DiskErrorKind.WRITE)
         return DriveError(str(error))

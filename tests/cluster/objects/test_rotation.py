@@ -5,7 +5,7 @@ from itertools import combinations, count
 import pytest
 
 from cluster.engine.local.shards.files import shard_path
-from cluster.engine.os_errors import Failure
+from cluster.engine.os_errors import StorageFailure
 from cluster.erasure.codec import CODEC, codec_for
 from cluster.erasure.rotation import rotate_codec, split_codec
 from cluster.offline.drives import OfflineDrive, OfflineDrives
@@ -86,7 +86,7 @@ async def test_a_rotated_body_is_rebuilt_read_and_salvaged(tmp_path, rotation, s
 async def test_a_body_with_fewer_data_shards_is_rotated_too(tmp_path):
     async with open_cached(tmp_path) as cached:
         for drive in cached.local.drives[3:5]:
-            drive.health.fail(Failure("broken"))
+            drive.health.fail(StorageFailure("broken"))
         _, part, _ = await put(cached, key_with(4), data := noise(MI))
         assert (part.k, part.codec) == (3, f"{CODEC}@4")
         assert await read_all(cached.local.store, cached.bucket, key_with(4)) == data

@@ -48,7 +48,7 @@ from cluster.engine.local.kinds.storage import (
 from cluster.engine.local.scrubber_interface import ScrubMedium, ScrubTarget, ShardCheck
 from cluster.engine.local.space.free_space import FreeSpace
 from cluster.engine.local.space.garbage import GarbageCollector
-from cluster.engine.os_errors import Failure
+from cluster.engine.os_errors import StorageFailure
 from cluster.engine.rows.layout_copy import (
     LayoutCopy,
     restart_commits_at,
@@ -98,7 +98,7 @@ class IndexedDrive(ABC):
         self.health.on_change = settings.background.activity.note
         self._unreferenced: Collection[DataId] = ()
         # The first failure of a write, even if it came after leaving service.
-        self.write_failure: Failure | None = None
+        self.write_failure: StorageFailure | None = None
         self.state_directory = ""  # see DriveStatus
         self._closed: trio.Event | None = None  # created when closing begins
         self._start_index_threads()
@@ -330,7 +330,9 @@ class IndexedDrive(ABC):
                 DriveState.MISSING, "an internal error occurred; reopening the drive"
             )
 
-    def _end_commit(self, on_committed: OnCommitted, batch: Batch, failure: Failure | None) -> None:
+    def _end_commit(
+        self, on_committed: OnCommitted, batch: Batch, failure: StorageFailure | None
+    ) -> None:
         """Passes on the outcome of a commit, and keeps the first error even if the drive has left service."""
         self.write_failure = self.write_failure or failure
         self._run_callback(on_committed, batch, failure)
@@ -340,7 +342,7 @@ class IndexedDrive(ABC):
         if not isinstance(error, OSError | apsw.Error | MemoryError):
             self._runtime.emit(TaskFailed(task=f"the index of {self.root}", error=error))
 
-    def _handle_commit_failure(self, failure: Failure) -> None:
+    def _handle_commit_failure(self, failure: StorageFailure) -> None:
         """Takes the drive out of service. It becomes FAULTY unless it is out of space or the error is transient."""
         if self.storage.is_out_of_space:
             self.health.take_out(DriveState.EXHAUSTED, f"{NO_SPACE_FOR_DELETES}: {failure.reason}")
@@ -431,7 +433,9 @@ class IndexedDrive(ABC):
             # The loss is recorded on the drive itself, because its node may have no other drive.
             self.storage.rollback = lost
             self._commits.batch.ctl[ROLLBACK] = lost.encode()
-            self._commits.when_durable(self._commits.seq, lambda _: self.health.fail(Failure(lost)))
+            self._commits.when_durable(
+                self._commits.seq, lambda _: self.health.fail(StorageFailure(lost))
+            )
 
     def submit(self, request: Request, reply: ReplyTo) -> Withdraw | None:
         """See Drive."""

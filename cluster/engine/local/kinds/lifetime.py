@@ -9,7 +9,7 @@ import trio
 from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.storage import DriveOpening, DriveStorage
-from cluster.engine.os_errors import Failure
+from cluster.engine.os_errors import StorageFailure
 
 _S = TypeVar("_S", bound=DriveStorage)
 _D = TypeVar("_D", bound=IndexedDrive)
@@ -38,7 +38,7 @@ async def run_drive(
             yield drive
             return
         if storage.rollback:
-            drive.health.fail(Failure(storage.rollback))
+            drive.health.fail(StorageFailure(storage.rollback))
         else:
             await drive.measure()
         async with trio.open_nursery() as nursery:

@@ -17,7 +17,7 @@ from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.os_errors import (
     ErrorClass,
-    Failure,
+    StorageFailure,
     classify_error,
     explain_index_error,
     is_write_error,
@@ -106,7 +106,7 @@ class PeriodicJobs:
             except (OSError, apsw.Error) as error:
                 if classify_error(error) is ErrorClass.BROKEN:
                     if isinstance(error, OSError):
-                        failure = Failure(f"the drive's files: {error}")
+                        failure = StorageFailure(f"the drive's files: {error}")
                     else:
                         failure = explain_index_error(error, "checked")
                     kind = DiskErrorKind.WRITE if is_write_error(error) else DiskErrorKind.READ

@@ -17,7 +17,7 @@ from cluster.engine.local.shards.check import check_shard
 from cluster.engine.local.shards.files import read_blocks, read_footer, shard_path
 from cluster.engine.local.shards.page_cache import CachedFileOps
 from cluster.engine.local.shards.stage import is_row_shard
-from cluster.engine.os_errors import ErrorClass, Failure, classify_error
+from cluster.engine.os_errors import ErrorClass, StorageFailure, classify_error
 from cluster.engine.rows.shards import ROW_CORRUPT, ShardRows
 from cluster.erasure.shard_format import ShardHeader
 
@@ -185,5 +185,5 @@ class ShardReads:
                 # Errors in several files may be bad sectors, or a disk that has failed as a whole.
                 self._bad_shards.clear()
                 if not await self._threads.run(lambda: can_read(self._root, self._files)):
-                    self._health.fail(Failure(f"reads fail: {error}"))
+                    self._health.fail(StorageFailure(f"reads fail: {error}"))
             raise self._report_corrupt(header, str(error)) from error

@@ -38,7 +38,7 @@ from cluster.engine.index.group_read import Deliver, GroupRead, Read, Result
 from cluster.engine.index.incarnations import INCARNATIONS, Incarnations
 from cluster.engine.index.reads.queries import SLICE_SECONDS
 from cluster.engine.index.rows import Batch, ShardRow
-from cluster.engine.os_errors import Failure
+from cluster.engine.os_errors import StorageFailure
 from cluster.engine.rows.layout_copy import LayoutCopy, state_by_vote
 from cluster.engine.rows.outdated_rows import OutdatedRows
 from cluster.engine.rows.queues.outbox import Outbox
@@ -188,7 +188,7 @@ class MemoryDrive:
         if start != self._starts:
             return
         if self.faults.fsync_fails or self.hits_eio():
-            failure, self._failed_batch = Failure("fsync failed"), batch
+            failure, self._failed_batch = StorageFailure("fsync failed"), batch
         else:
             self.disk.index.apply(batch)
             failure, batch.is_written = None, True
@@ -197,7 +197,7 @@ class MemoryDrive:
         else:
             notify()
 
-    def _commit_failed(self, start: int, failure: Failure) -> None:
+    def _commit_failed(self, start: int, failure: StorageFailure) -> None:
         if start == self._starts and self._state is not DriveState.MISSING:
             self._set_state(DriveState.FAULTY, failure.reason)
             self._reads.fail(failure.reason)

@@ -36,7 +36,7 @@ from cluster.engine.os_errors import (
     classify_error,
     describe_damage,
     explain_index_error,
-    is_bad_sector,
+    is_unreadable_damage,
 )
 from cluster.engine.rows.layout_copy import read_layout
 
@@ -208,7 +208,7 @@ class IndexOpening:
             self._recover().close(checkpoint=False)
         except apsw.CorruptError as error:
             advice = _OUTDATED.format(_describe(error), self._root / INDEX_FILE)
-            raise DamagedIndexError(advice, is_unreadable=is_bad_sector(error)) from error
+            raise DamagedIndexError(advice, is_unreadable=is_unreadable_damage(error)) from error
         is_copy = index.is_copied or evidence.is_live_copy
         # A crash explains a lag of one commit. A greater one means that the index was rolled back.
         is_behind = index.commit and not is_copy and evidence.lead < -1
@@ -270,7 +270,9 @@ class IndexOpening:
                 if classify_error(error) is not ErrorClass.BROKEN:
                     raise
                 advice = _TORN_COPY.format(_describe(error))
-                raise DamagedIndexError(advice, is_unreadable=is_bad_sector(error)) from error
+                raise DamagedIndexError(
+                    advice, is_unreadable=is_unreadable_damage(error)
+                ) from error
 
     def _inspect(self, *, is_copied: bool, was_open: bool) -> FoundIndex:
         """Reads what the index says about its commits, and verifies it if it is small. Damage is part of the result."""
