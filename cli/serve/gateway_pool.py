@@ -344,7 +344,7 @@ class GatewayPool:
             reloads=self._reloads,
             refusal=node.describe_refusal(),
             takes_clients=self.demand.is_high and gateway.is_introduced,
-            is_restart=gateway.is_successor,
+            is_restart=gateway.is_restart,
             is_stopping=self._is_stopping or gateway.is_dismissed,
             is_drained=self._is_drained or gateway.is_dismissed,
             credentials=credentials,
