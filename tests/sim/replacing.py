@@ -18,9 +18,10 @@ from cluster.erasure.profile import Profile
 from cluster.layout.encoding import decode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
-from cluster.node.join import member_queries, succession
+from cluster.node.join import member, member_queries, succession
 from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery
 from cluster.node.join.secret_history import SecretHistory
+from cluster.node.join.server import JoinPendingError
 from cluster.register.keys import object_row
 from cluster.topology.changes.members import add_node, add_successor, change_node
 from cluster.topology.planner import assignment
@@ -92,6 +93,11 @@ class ReplacingWorld(MovingWorld):
 
     # -- a node that starts
 
+    def find_seed(self):
+        """Returns the Core of a running member with the newest layout."""
+        running = (process.core for process in self.processes.values() if not process.died.is_set())
+        return max(running, key=lambda core: core.layout.epoch)
+
     async def query(self, query, secret=SECRET):
         """Returns the reply of a running member, or None if it refuses the secret."""
 
@@ -99,15 +105,11 @@ class ReplacingWorld(MovingWorld):
             process = self.processes[node]
             return None if process.died.is_set() else await process.core.copies.claim(challenge)
 
-        running = (process.core for process in self.processes.values() if not process.died.is_set())
-        seed, message = (
-            max(running, key=lambda core: core.layout.epoch),
-            secret.make_member_query(query, self.rng),
-        )
+        message = secret.make_member_query(query, self.rng)
         reply = await member_queries.answer_member_query(
             message,
             secret,
-            seed,
+            self.find_seed(),
             ask,
             lambda: [Authority(b"ca", b"key")],
             SecretHistory(secret.id, {SECRET.id: 0}).is_revoked,
@@ -130,12 +132,8 @@ class ReplacingWorld(MovingWorld):
             old = succession.find_predecessor(decode_layout(reply.layout), reply.running, empty)
             if old is None:
                 await self.change("join", partial(add_node, node=entry))
-            elif refusal := succession.describe_refusal(old, empty):
-                raise ConfigError(refusal)
             else:
-                await self.change(
-                    "succeed", partial(add_successor, node=entry, predecessor=old.node)
-                )
+                await self._succeed(old, empty, entry)
             await trio.sleep(0.1)
         self.layout = self.newest_layout  # as its admission has it
         for _ in range(
@@ -147,6 +145,15 @@ class ReplacingWorld(MovingWorld):
         self.start(node)
         self.nodes = (*self.nodes, node)
         return node
+
+    async def _succeed(self, old, empty, entry):
+        """Makes one attempt to take the place of the member `old`. Raises ConfigError if the node has to exit."""
+        verdict = succession.judge_succession(old, empty)
+        if isinstance(verdict, succession.Refused):
+            raise ConfigError(verdict.reason)
+        with suppress(JoinPendingError):
+            await member.require_dispensable(self.find_seed(), old.node)
+            await self.change("succeed", partial(add_successor, node=entry, predecessor=old.node))
 
     # -- the tool
 
@@ -193,8 +200,11 @@ class ReplacingWorld(MovingWorld):
         entry = self.entry_of(node)
         self.take_machine(node)
         await trio.sleep(self.rng.choice([0, 1, 5]))
-        return await self.start_empty(
-            entry.name, entry.address, zone=entry.zone and self.rng.choice("ab")
+        with trio.move_on_after(FILL_SECONDS):
+            zone = entry.zone and self.rng.choice("ab")
+            return await self.start_empty(entry.name, entry.address, zone=zone)
+        raise ViolationError(
+            f"I40: the gate let node {node} stop, but its successor is never admitted"
         )
 
     async def replace_all(self):

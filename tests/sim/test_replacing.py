@@ -6,12 +6,12 @@ from functools import partial
 import pytest
 import trio
 
-from cluster.base.errors import ConfigError
+from cluster.base.errors import ConfigError, UnavailableError
 from cluster.drive_lifecycle import mount_depths
 from cluster.erasure.profile import Profile
 from cluster.healing.rebalance import absences, layout_changes
-from cluster.healing.repair import completion
-from cluster.node.join import member_queries, succession
+from cluster.healing.repair import completion, exposure
+from cluster.node.join import member, member_queries, succession
 from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery
 from cluster.node.stop_gate import StopGate
 from cluster.topology.changes import members, positions
@@ -22,9 +22,11 @@ from tests.sim.replacing import UNMOUNTED, ReplacingWorld
 from tests.sim.seeds import find_violation
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.cluster import CLUSTER
-from tests.support.sim.mutants import edited
+from tests.support.sim.content import put_request
+from tests.support.sim.mutants import edited, replaced
 from tests.support.sim.run import simulate
 from tests.support.sim.shapes import Shape
+from tests.support.sim.world import with_retries
 
 pytestmark = pytest.mark.sim
 
@@ -33,9 +35,15 @@ class ThreePods(ReplacingWorld):
     profiles, shapes, shares = (Profile(2, 1),), (Shape(),), (0.0,)
 
 
-async def in_quiet_world(story, rng, trace):
+class ThreePodsOfTwoDrives(ThreePods):
+    """An object that is written without one pod needs both others. With a code of 2+1, each would have a copy."""
+
+    profiles = (Profile(4, 2),)
+
+
+async def in_quiet_world(story, rng, trace, make_world=ThreePods):
     async with trio.open_nursery() as nursery:
-        world = ThreePods(rng, nursery, trace)
+        world = make_world(rng, nursery, trace)
         world.links = "calm"
         await world.prepare_pods()
         await story(world)
@@ -62,6 +70,32 @@ async def lose_the_successor_too(world):
     world.take_machine(1)
     world.take_machine(await world.start_empty("pod1", "n1"))
     await expect_members(world, 2, 3, await world.start_empty("pod1", "n1"))
+
+
+async def lose_a_member_that_an_object_needs(world):
+    """The object is written without node 2, and node 3 is lost before the missing shard has been rebuilt."""
+    store, bucket = world.processes[1].store, world.still
+    world.processes[2].die()
+    await with_retries(lambda: store.put(bucket, b"late", put_request((99, 70_000), world.rng)))
+    world.take_machine(3)
+    world.start(2)
+    await world.settle()
+    with trio.move_on_after(15):
+        await world.start_empty("pod3", "n3")
+        raise ViolationError("I40: a member that an object needs was succeeded")
+    await with_retries(partial(store.delete, bucket, b"late"))
+    await expect_members(world, 1, 2, await world.start_empty("pod3", "n3"))
+
+
+async def lose_a_member_while_the_queues_cannot_be_read(world):
+    async def fail(*_):
+        raise UnavailableError("a drive does not answer")
+
+    world.take_machine(3)
+    with replaced(exposure, "read_repair_queues", lambda _: fail), trio.move_on_after(15):
+        await world.start_empty("pod3", "n3")
+        raise ViolationError("I40: a member was succeeded without evidence")
+    await expect_members(world, 1, 2, await world.start_empty("pod3", "n3"))
 
 
 async def start_without_the_disk(world):
@@ -148,29 +182,33 @@ MUTANTS = {
     ),
     "the gate relies on readiness": (replace_in_turn, StopGate.find_shortfall, "if not shortfall:", "if True:"),
     "a successor inherits nothing": (lose_the_successor_too, members.add_successor, ", entry.successor}", "}"),
+    "an unknown answer is consent": (
+        lose_a_member_while_the_queues_cannot_be_read, StopGate.find_exposure, "reason = str(error)", "return None",
+    ),
     "any mount point is a disk": (
         start_without_the_disk, mount_depths.find_depth, "below_point + root_depth", "below_point",
     ),
     "a name is enough": (
-        start_a_namesake_during_a_reboot, succession.describe_refusal, "node.address)", "predecessor.address)",
+        start_a_namesake_during_a_reboot, succession.judge_succession, "node.address)", "predecessor.address)",
     ),
     "only a voting position falls back": (
         partial(return_in_the_place_of_the_successor, held_step=(layout_changes, "activated")),
         positions.find_fallback, "if position.handover", "if not position.voting or position.handover",
     ),
     "a running member is absent": (start_a_namesake, succession.find_predecessor, "node in running", "node in ()"),
-    "a copy gets the state": (start_a_copy_without_its_state, succession.describe_usurpation, "in running", "in ()"),
+    "a copy gets the state": (start_a_copy_without_its_state, succession.judge_identity, "in running", "in ()"),
     "a revoked secret is accepted": (
         return_after_a_revocation, member_queries.answer_member_query, "if is_revoked(layout):", "if False:",
     ),
     "a revoked node gets the state": (
-        return_after_a_revocation, succession.describe_usurpation, "node not in layout.members", "False",
+        return_after_a_revocation, succession.judge_identity, "node not in layout.members", "False",
     ),
 }  # fmt: skip
 
 
 SLOW = {
     "a successor inherits nothing",
+    "an unknown answer is consent",
     "a name is enough",
     "a running member is absent",
     "only a voting position falls back",
@@ -186,6 +224,15 @@ def test_each_safeguard_is_needed(name):
     simulate(partial(in_quiet_world, story), seed=1)
     with edited(*edit):
         find_violation(partial(in_quiet_world, story), [1], "I40")
+
+
+def test_a_member_is_succeeded_only_when_no_object_needs_it():
+    scenario = partial(
+        in_quiet_world, lose_a_member_that_an_object_needs, make_world=ThreePodsOfTwoDrives
+    )
+    simulate(scenario, seed=1)
+    with edited(member.require_dispensable, "if not await", "if False and await"):
+        find_violation(scenario, [1], "I40")
 
 
 def test_a_member_that_returns_in_time_keeps_its_place():

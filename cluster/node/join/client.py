@@ -1,5 +1,6 @@
 """The join client: asks the seeds of a cluster to admit this node, until one does."""
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 import msgspec
@@ -84,17 +85,19 @@ async def try_tokens(
     tokens: Mapping[str, str], request: JoinRequest, runtime: Runtime
 ) -> JoinAccepted | str:
     """Asks each seed once, with the token that it has issued. Returns the first admission, or else the reasons."""
-    reasons = {}
+    seeds_by_reason = defaultdict[str, list[str]](list)
     for seed, token in tokens.items():
         try:
             reply = await _ask(seed, token, request, runtime)
         except (PeerDownError, StreamBrokenError, IdentityError, JoinError) as error:
-            reasons[seed] = str(error)
+            seeds_by_reason[str(error)].append(seed)
             continue
         if isinstance(reply, JoinAccepted):
             return reply
-        reasons[seed] = reply.reason
-    return "; ".join(f"seed {seed}: {reason}" for seed, reason in reasons.items())
+        seeds_by_reason[reply.reason].append(seed)
+    return "; ".join(
+        f"seed {' and '.join(seeds)}: {reason}" for reason, seeds in seeds_by_reason.items()
+    )
 
 
 async def _ask(

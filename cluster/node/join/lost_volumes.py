@@ -29,7 +29,7 @@ from cluster.node.join.client import AGAIN_SECONDS, JoiningWaits
 from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery, MemberReply
 from cluster.node.join.peer_identity import read_authority
 from cluster.node.join.secret_history import begin_secret_history
-from cluster.node.join.succession import EmptyNode, describe_refusal, find_predecessor
+from cluster.node.join.succession import EmptyNode, Permitted, find_predecessor, judge_succession
 from cluster.node.preparation import are_drives_unused, write_node_record
 from cluster.state.authority_files import write_next_authority
 from cluster.state.config import Config, expand_drives
@@ -204,9 +204,10 @@ class LostVolumes:
         predecessor = find_predecessor(layout, reply.running, node)
         if predecessor is None:
             return None
-        if refusal := describe_refusal(predecessor, node):
-            raise SuccessionRefusedError(refusal, layout.cluster, predecessor)
-        return predecessor.node
+        verdict = judge_succession(predecessor, node)
+        if isinstance(verdict, Permitted):
+            return predecessor.node
+        raise SuccessionRefusedError(verdict.reason, layout.cluster, predecessor)
 
     async def _ask_as(
         self,

@@ -34,7 +34,8 @@ from cluster.node.join.peer_identity import (
 )
 from cluster.node.join.renewal import renew_certificate
 from cluster.node.join.secret_history import SecretHistory, write_secret_history
-from cluster.node.join.server import ClusterSecrets, JoiningNode, JoinServer
+from cluster.node.join.server import ClusterSecrets, JoiningNode, JoinPendingError, JoinServer
+from cluster.node.join.succession import JOIN_AS_NEW
 from cluster.node.join.token_uses import check_maker, use_token
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.state.authority_files import (
@@ -47,6 +48,7 @@ from cluster.state.config import Config
 from cluster.state.directory import AUTHORITY_FILE, NEXT_AUTHORITY_FILE, StateDirectory
 from cluster.state.locations import only_directories
 from cluster.topology.changes.members import add_node, add_successor
+from cluster.topology.stopping import drives_on
 from cluster.transport.acceptor import join_address
 from cluster.transport.dialling import is_running_at, split_address
 from cluster.transport.join_channel import JoinChannel
@@ -179,7 +181,7 @@ class ClusterMember:
         return [self.identity.authority, following]
 
     async def _admit(self, joining: JoiningNode) -> Layout:
-        """Adds a node to the layout. Raises TokenError or ClusterError."""
+        """Adds a node to the layout. Raises JoinPendingError, TokenError or ClusterError."""
         core = self._core
         entry = joining.entry
         known = {(node.node, node.fingerprint) for node in core.layout.nodes}
@@ -195,6 +197,8 @@ class ClusterMember:
                 "cancel it: see `storectl cluster rotate`"
             )
         await check_maker(core, joining.token)
+        if joining.predecessor is not None:
+            await require_dispensable(core, joining.predecessor)
         await use_token(core, joining.token, entry.fingerprint)
 
         def add(layout: Layout) -> Layout:
@@ -261,6 +265,23 @@ class ClusterMember:
         rest = ActivityWatch(self._core.activity).rest
         await renew_certificate(
             self.identity, self._state.path, self.transport, self._runtime, rest
+        )
+
+
+async def require_dispensable(core: Core, predecessor: NodeId) -> None:
+    """Raises JoinPendingError unless the drives of the other members are shown to have every object (I40).
+
+    The new node keeps asking, because the obstacle may be another node that is restarting or catching up.
+    """
+    layout = core.layout
+    if predecessor not in layout.members:
+        raise JoinPendingError("it does not know the member whose place this node is to take")
+    if not await core.stop_gate.can_lose(drives_on(layout, [predecessor])):
+        raise JoinPendingError(
+            f"this node does not take the place of node {name_of(layout, predecessor)} yet, because some objects may "
+            "need the disks that it had. Put them back, and bring back all other absent drives. If the disks are lost "
+            "for good, delete the objects that `storectl heal status` lists as unreadable. To go on without that, set "
+            f"STORECTL_NODE_REPLACE_VOLUMES=never, {JOIN_AS_NEW}"
         )
 
 

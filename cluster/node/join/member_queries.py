@@ -17,7 +17,7 @@ from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
 from cluster.node.core import Core
 from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery, MemberReply
-from cluster.node.join.succession import describe_usurpation
+from cluster.node.join.succession import Refused, judge_identity
 from cluster.transport.claims import AskNode
 from cluster.transport.tls.identity import Authority
 
@@ -51,16 +51,17 @@ async def answer_member_query(
     layout = core.layout
     if is_revoked(layout):
         return b""
-    refusal = "" if query.node is None else describe_usurpation(layout, running, query.node)
-    reply = MemberReply(
-        layout.epoch, core.agreement.encoded, running, core.describe_lost_quorum(SYSTEM), refusal
-    )
-    if query.wants_authority and query.node is not None and not refusal:
-        authorities = await core.runtime.offload(list_authorities)
-        reply = replace(
-            reply, authorities=tuple((held.certificate, held.key) for held in authorities)
-        )
-        core.runtime.emit(StateSent(name_of(layout, query.node)))
+    lost_quorum = core.describe_lost_quorum(SYSTEM)
+    reply = MemberReply(layout.epoch, core.agreement.encoded, running, lost_quorum, refusal="")
+    if query.node is not None:
+        verdict = judge_identity(layout, running, query.node)
+        if isinstance(verdict, Refused):
+            reply = replace(reply, refusal=verdict.reason)
+        elif query.wants_authority:
+            authorities = await core.runtime.offload(list_authorities)
+            pairs = tuple((held.certificate, held.key) for held in authorities)
+            reply = replace(reply, authorities=pairs)
+            core.runtime.emit(StateSent(name_of(layout, query.node)))
     return secret.make_member_reply(message_untrusted, reply, core.runtime.rng)
 
 

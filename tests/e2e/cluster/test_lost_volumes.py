@@ -425,6 +425,65 @@ def test_a_volume_is_not_filled_while_an_object_needs_the_disk_that_was_there(no
     assert ask(first, "GET", "/bucket/late") == (200, BODY)
 
 
+def start_empty_while_an_object_needs_the_member(nodes, volumes):
+    first, second, node = nodes
+    first.storectl("heal", "pause")
+    second.kill()
+    block_until(lambda: ask(first, "PUT", "/bucket/late", BODY)[0] == 200)
+    node.kill()
+    swap(node, *volumes)
+    start(second)
+    first.storectl("heal", "resume")
+    node.start(wait=False)
+    block_until(
+        lambda: "some objects may need" in node.log.read_text() or len(first.status()["nodes"]) > 3,
+        describe=node.log.read_text,
+    )
+    assert len(first.status()["nodes"]) == 3
+    assert not [*node.drive(1).iterdir(), *node.drive(2).iterdir()]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("volumes", [DRIVES, VOLUMES], ids=str)
+def test_a_member_is_not_succeeded_while_an_object_needs_it(nodes, volumes):
+    first, _, node = nodes
+    members = {entry["node"] for entry in first.status()["nodes"]}
+    start_empty_while_an_object_needs_the_member(nodes, volumes)
+    node.kill()
+    swap(node, *volumes)
+    start(node)
+    wait_whole(first)
+    assert ask(first, "GET", "/bucket/late") == (200, BODY)
+    assert {entry["node"] for entry in first.status()["nodes"]} == members
+
+
+@pytest.mark.long
+def test_a_member_is_succeeded_when_the_objects_that_need_it_are_deleted(nodes):
+    first = nodes[0]
+    start_empty_while_an_object_needs_the_member(nodes, VOLUMES)
+    block_until(lambda: "late" in first.storectl("heal", "status").stdout)
+    assert ask(first, "DELETE", "/bucket/late")[0] == 204
+    wait_for_one_cluster(*nodes)
+    wait_whole(first)
+
+
+@pytest.mark.long
+def test_a_node_with_a_token_joins_beside_a_member_that_an_object_needs(nodes):
+    first, _, node = nodes
+    (old,) = (entry["node"] for entry in first.status()["nodes"] if entry["name"] == "node2")
+    start_empty_while_an_object_needs_the_member(nodes, VOLUMES)
+    node.kill()
+    token = first.storectl("node", "token").stdout.strip()
+    node.settings = {**node.settings, SETTING: "never", "STORECTL_JOIN_TOKEN": token}
+    start(node)
+    retired = first.storectl("node", "retire", str(old), "--yes", "--no-wait")
+    assert retired.returncode == 0, retired.stderr
+    wait_for_new_voters(first, 1)
+    assert ask(first, "DELETE", "/bucket/late")[0] == 204
+    block_until(lambda: first.storectl("node", "remove", str(old), "--yes").returncode == 0)
+    wait_whole(first)
+
+
 @pytest.mark.long
 def test_a_replacement_continues_after_a_crash(nodes):
     first, _, node = nodes

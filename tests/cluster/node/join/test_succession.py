@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from cluster.drive_lifecycle.mount_depths import describe_unmounted, find_depth
 from cluster.engine.local.file_system.mount_table import parse_mounts
 from cluster.layout.members import NodeEntry
-from cluster.node.join.succession import EmptyNode, describe_refusal, find_predecessor
+from cluster.node.join.succession import EmptyNode, Permitted, find_predecessor, judge_succession
 from tests.cluster.node.join.bootstrap import bootstrap, joining
 
 DRIVE = Path("/mnt/disk/data")
@@ -89,11 +89,11 @@ def test_the_address_or_a_unique_name_finds_the_predecessor(
 @pytest.mark.parametrize(
     ("changes", "recorded", "way_out"),
     [
-        ({}, "/ /mnt/disk", ""),
+        ({}, "/ /mnt/disk", None),
         ({"replace_volumes": "never"}, "/ /mnt/disk", "REPLACE_VOLUMES=mounted"),
         ({"replace_volumes": "never"}, "/ /mnt", "REPLACE_VOLUMES=empty"),
         ({}, "/ /mnt", "REPLACE_VOLUMES=empty"),
-        ({"replace_volumes": "empty"}, "/ /mnt", ""),
+        ({"replace_volumes": "empty"}, "/ /mnt", None),
         ({"replace_volumes": "empty"}, None, "node token"),
         ({"replace_volumes": "empty", "locations": [Path("/mnt/dsik")]}, "/ /mnt", "node token"),
         ({"locations": [DRIVE, Path("/mnt/dsik")]}, "/ /mnt/disk", "node token"),
@@ -103,6 +103,8 @@ def test_the_address_or_a_unique_name_finds_the_predecessor(
 )
 def test_a_place_is_taken_only_on_request_and_as_the_member_had_it(changes, recorded, way_out):
     member = NodeEntry(1, "a:1", name="unique", mounts=tuple(measure(recorded).items()))
-    refusal = describe_refusal(member, attrs.evolve(EMPTY, **changes))
-    assert bool(refusal) == bool(way_out)
-    assert way_out in refusal
+    verdict = judge_succession(member, attrs.evolve(EMPTY, **changes))
+    if way_out is None:
+        assert verdict == Permitted()
+    else:
+        assert way_out in verdict.reason
