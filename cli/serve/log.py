@@ -82,7 +82,6 @@ _WARNINGS = frozenset(
         "StateFetched",
         "StateSent",
         "VolumeReplaced",
-        "DriveTakenBack",
         "RootKeyPairIgnored",
         "CallMalformed",
         "CertificateExpires",

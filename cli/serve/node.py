@@ -39,8 +39,10 @@ from cli.serve.runtime import (
 from cli.serve.shared_state import SharedState
 from cli.serve.systemd import ServiceManager
 from cluster.admin.handlers.settings import settings_operation
+from cluster.admin.index_renewal import IndexRenewal
+from cluster.admin.new_volumes import NewVolumes
 from cluster.admin.redundancy import LowRedundancy, warn_of_redundancy
-from cluster.admin.replacement_task import run_replacements
+from cluster.admin.replaced_drives import release_replaced_drives
 from cluster.admin.service import AdminService, OperationTable
 from cluster.base.errors import ConfigError
 from cluster.base.listening import adopt_listeners, bound_port, listener_url, open_listeners
@@ -255,7 +257,9 @@ class _Running:
     ) -> dict[str, Callable[[], Awaitable[None]]]:
         """Returns the background tasks that the layers above the store add, by their names in the log."""
         services: dict[str, Callable[[], Awaitable[None]]] = {
-            "replacements": functools.partial(run_replacements, node, self._emit),
+            "new volumes": NewVolumes(node).run,
+            "index renewal": IndexRenewal(node, self._emit).run,
+            "replaced drives": functools.partial(release_replaced_drives, node),
             "expiry": functools.partial(self._expire, node, _expirer(config, node, self._runtime)),
             "idle memory": functools.partial(
                 free_memory_when_idle,

@@ -13,6 +13,7 @@ import msgspec
 import trio
 
 from cluster.admin.replacement import plan_replacement, start_replacement
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.layout.position_set import PositionSet
@@ -20,6 +21,7 @@ from cluster.metadata.members import Members
 from cluster.node.running import Node
 from cluster.topology.changes.positions import find_positions
 
+_CHECK_SECONDS = 5.0
 _AGAIN_SECONDS = 86_400.0  # a disk that corrupts its data more often needs an operator
 
 
@@ -38,7 +40,18 @@ class IndexRenewal:
         self._emit = emit
         self._renewed: dict[str, float] = {}  # the Trio time of each directory's last renewal
 
-    async def step(self) -> None:
+    async def run(self) -> None:
+        """Runs until cancelled. While background work is paused, it begins no renewal."""
+        node = self._node
+        watch = ActivityWatch(node.core.activity)
+        while True:
+            await trio.sleep(_CHECK_SECONDS)
+            if not node.core.background.switch.is_paused:
+                await self._step()
+            if not node.slots.find_damaged():
+                await watch.rest()
+
+    async def _step(self) -> None:
         """Renews the damaged indexes that the other drives can rebuild now."""
         for drive in self._node.slots.find_damaged():
             if drive not in self._node.slots.by_id:

@@ -8,8 +8,10 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+import trio
 
 from cluster.admin.replacement import plan_replacement, start_replacement
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.drive_list import is_empty_volume
@@ -23,6 +25,8 @@ from cluster.drives.drive import ANSWERING, DriveState
 from cluster.node.running import Node
 from cluster.topology.changes.drive_list import is_retiring, set_drive_state
 from cluster.topology.changes.positions import find_positions
+
+_CHECK_SECONDS = 5.0
 
 
 class VolumeReplaced(msgspec.Struct, frozen=True):
@@ -42,7 +46,17 @@ class NewVolumes:
         # Whether no object needs the missing drives. That stays true, because they receive no shards.
         self._can_lose_missing = False
 
-    async def step(self) -> None:
+    async def run(self) -> None:
+        """Runs until no drive is missing any more. While background work is paused, it begins no replacement."""
+        core = self._node.core
+        watch = ActivityWatch(core.activity)
+        while self._missing:
+            if not core.background.switch.is_paused:
+                await self._step()
+            await watch.rest()
+            await trio.sleep(_CHECK_SECONDS)
+
+    async def _step(self) -> None:
         """Replaces each missing drive whose directory is a new volume, or shows in the status why it does not."""
         node = self._node
         for old, path in list(self._missing.items()):

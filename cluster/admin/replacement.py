@@ -2,7 +2,7 @@
 
 A replacement is first planned, without any change, so that the operator can review it. It is then recorded in the
 layout, and so continues across restarts: the new drive copies the object metadata, begins to vote, and gets its shards.
-Until then, the old drive can usually still return (cluster.admin.replaced_drives).
+Until then, the old drive can usually still return and serve its shards (cluster.admin.replaced_drives).
 """
 
 from collections.abc import Callable, Collection, Sequence

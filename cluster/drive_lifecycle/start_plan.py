@@ -238,8 +238,8 @@ def _explain_other_nodes(directories: Sequence[FoundDirectory], owner: Owner | N
     )
     return (
         f"{problem}: {listed}. Start each node with its own drives, state directory and ports; they may run on one "
-        "machine. If these disks have returned after they were replaced, start again when the other nodes are up. "
-        "A node that has rejoined keeps its earlier state directory in the subdirectory `former`. "
+        "machine. A node that has joined again with new disks keeps the state directory of its old ones in the "
+        "subdirectory `former`. "
         "`storectl cluster restore FILE --state DIR` makes a state directory from the backup, and --seed "
         "tells a node the new address of another. To copy the objects out instead, use `storectl salvage`."
     )

@@ -132,7 +132,10 @@ async def return_before_the_successor_is_ready(world):
 
 
 async def return_in_the_place_of_the_successor(world, *, held_step):
-    """The new drives have their positions, and `held_step` of their rebuild has not been taken."""
+    """The new drives have their positions, and `held_step` of their rebuild has not been taken.
+
+    The old member returns at the address of its successor, which an operator retires and removes.
+    """
     world.processes[2].die()
     with refused(*held_step):
         successor = await world.start_empty("pod2", "n2")
@@ -140,15 +143,13 @@ async def return_in_the_place_of_the_successor(world, *, held_step):
         assert successor in {ref.node for ref in world.newest_layout.holders}
         world.take_machine(successor)
     world.start(2)
-    reverse = partial(members.reverse_succession, node=2)
-    for _ in range(20):  # an attempt may ask the dead successor
-        if await world.change("reverse", reverse) is not None:
-            break
+    await world.describe(successor, state="draining")  # as `node retire` does
     async with trio.open_nursery() as nursery:
         nursery.start_soon(
             world.collect
         )  # the old drive deletes its rows before it copies them again
-        await trio.sleep(20)
+        await trio.sleep(40)
+        await world.change("remove", partial(members.remove_node, node=successor))
         await expect_members(world, 1, 2, 3)
         nursery.cancel_scope.cancel()
     assert not world.unfinished()
@@ -240,6 +241,6 @@ def test_a_member_that_returns_in_time_keeps_its_place():
 
 
 @pytest.mark.long
-def test_a_member_that_returns_at_the_address_of_its_successor_gets_its_positions_back():
+def test_a_member_that_has_returned_gets_its_positions_back_when_its_successor_is_retired():
     story = partial(return_in_the_place_of_the_successor, held_step=(completion, "completed"))
     simulate(partial(in_quiet_world, story), seed=1)

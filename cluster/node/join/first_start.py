@@ -95,7 +95,6 @@ async def enter_cluster(
     if options.secret is not None:
         volumes = LostVolumes(config, options.seeds, options.secret, state, runtime)
         await volumes.give_up_identity()
-        await volumes.follow_returned_drives()
     clusters = await runtime.offload(partial(find_clusters, config, state, options.bootstrap))
     if clusters:
         if options.join is not None:

@@ -124,26 +124,6 @@ class LostVolumes:
                 f"all drives are empty, and {problem}. If they are not mounted, mount them"
             )
 
-    async def follow_returned_drives(self) -> None:
-        """Archives the state directory of a successor if the drives are those of its predecessor, or the reverse.
-
-        The node then starts as the member whose drives it has, and `fetch_state` gets that member's state.
-        """
-        offload = self._runtime.offload
-        record = await offload(self._state.read_record)
-        if record is None:
-            return
-        owner = await offload(partial(self._find_other_owner, record))
-        if owner is None:
-            return
-        query = MemberQuery(self._config.node_name, record.cluster, owner)
-        replies = _newest_first(await self._ask(query, self._list_other_seeds()))
-        if not replies or replies[0].refusal:
-            return
-        successors = decode_layout(replies[0].layout).successors
-        if successors.get(owner) == record.node or successors.get(record.node) == owner:
-            await offload(self._state.archive_former_store)
-
     async def find_predecessor(self, me: NodeId, seeds: Iterable[str]) -> NodeId | None:
         """Returns the member that this empty node replaces, if any.
 
@@ -285,19 +265,6 @@ class LostVolumes:
         if record is None or not set(record.drives.values()) <= set(only_directories(paths)):
             return None
         return record if are_drives_unused(paths) else None
-
-    def _find_other_owner(self, record: NodeRecord) -> NodeId | None:
-        """Returns the node that all drives belong to, if that is another one of the record's cluster. Blocking."""
-        inspected = inspect_directories(expand_drives(self._config.drives))
-        owners = {
-            (directory.format.cluster, directory.format.node)
-            for directory in inspected
-            if directory.format
-        }
-        if len(owners) != 1:
-            return None
-        ((cluster, node),) = owners
-        return node if cluster == record.cluster and node != record.node else None
 
 
 def _newest_first(answers: Iterable[MemberReply | None]) -> list[MemberReply]:

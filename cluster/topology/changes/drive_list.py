@@ -91,30 +91,9 @@ def replace_everywhere(
     return replace(changed, drives=tuple(entries.values()))
 
 
-def reverse_replacement(layout: Layout, old: DriveId, new: DriveId) -> Layout:
-    """Makes a replaced drive active again, and retires its replacement, whose positions then fall back to it.
-
-    Raises WrongStepError unless `new` is still taking over from `old`.
-    """
-    if not is_taking_over(layout, old, new):
-        raise WrongStepError(f"drive {old.hex()[:8]} is not being replaced")
-    entries = dict(layout.entries)
-    entries[old] = replace(entries[old], state="active")
-    entries[new] = replace(entries[new], state="retiring")
-    return next_epoch(layout, drives=tuple(entries.values()))
-
-
 def is_retiring(layout: Layout, drive: DriveId) -> bool:
     """Returns whether a drive is listed as retired or replaced."""
     return drive in layout.entries and layout.entries[drive].state == "retiring"
-
-
-def is_taking_over(layout: Layout, old: DriveId, new: DriveId) -> bool:
-    """Returns whether only `old` is retiring, and some position still names both drives."""
-    if not is_retiring(layout, old) or is_retiring(layout, new) or new not in layout.entries:
-        return False
-    of_old = {(partition.id, number) for partition, number in layout.positions_of(old)}
-    return any((partition.id, number) in of_old for partition, number in layout.positions_of(new))
 
 
 def usable_drives(layout: Layout) -> list[DriveEntry]:

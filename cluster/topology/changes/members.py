@@ -73,25 +73,6 @@ def add_successor(layout: Layout, node: NodeEntry, predecessor: NodeId) -> Layou
     return replace(added, nodes=tuple(nodes))
 
 
-def reverse_succession(layout: Layout, node: NodeId) -> Layout:
-    """Lets a member that has returned take the place of its successor, and of the others that this was replacing.
-
-    Raises WrongStepError if the member has no successor.
-    """
-    successor = layout.successors.get(node)
-    if successor is None:
-        raise WrongStepError(f"node {node} is not being replaced")
-
-    def reverse(entry: NodeEntry) -> NodeEntry:
-        if entry.node == node:
-            return replace(entry, successor=None)
-        if successor in {entry.node, entry.successor}:
-            return replace(entry, successor=node)
-        return entry
-
-    return next_epoch(layout, nodes=tuple(map(reverse, layout.nodes)))
-
-
 def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
     """Replaces the given fields of a node's entry. Raises NotInLayoutError for an unknown node."""
     before = _find_entry(layout, node)

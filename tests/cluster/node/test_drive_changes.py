@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from cluster.admin.replacement_task import run_replacements
+from cluster.admin.index_renewal import IndexRenewal
 from cluster.admin.service import AdminService
 from cluster.rpc.messages import Forward
 from tests.support.e2e.node import lose_directory
@@ -69,7 +69,7 @@ async def test_a_drive_with_a_damaged_index_gets_a_new_identity_and_keeps_its_sh
     damage_pages(machine.directory(3) / "meta.db")
     async with machine.running(), trio.open_nursery() as nursery:
         events = []
-        nursery.start_soon(run_replacements, machine.node, events.append)
+        nursery.start_soon(IndexRenewal(machine.node, events.append).run)
         with trio.fail_after(90):
             while not events:  # noqa: ASYNC110 - as an operator does
                 await trio.sleep(0.1)

@@ -13,10 +13,11 @@ from cli.client import send_request
 from cluster.admin.api.drives import AddDrive, ListDrives, ReplaceDrive
 from cluster.admin.api.status import GetClusterStatus
 from tests.support.e2e.client import ask
+from tests.support.e2e.cluster import free_port
 from tests.support.e2e.identical_nodes import identical_nodes, wait_for_one_cluster
 from tests.support.e2e.node import NodeProcess
 from tests.support.metrics.scraping import Scraper
-from tests.support.waiting import block_until
+from tests.support.waiting import block_until, eventually
 
 pytestmark = pytest.mark.e2e
 BODY = secrets.token_bytes(300_000)
@@ -257,56 +258,63 @@ def wait_for_votes(node):
     block_until(has_votes, describe=lambda: node.storectl("drive", "list").stdout)
 
 
+def replace_drive(first, node):
+    """Replaces the second drive of a node, and pauses the rebuild when the new drive votes."""
+    first.storectl("heal", "pause")
+    node.kill()
+    use_default(node)
+    swap(node, "drive2")
+    start(node)
+    insist(node, "drive", "replace", str(node.drive(2)), "--yes", "--no-wait")
+    wait_for_votes(first)
+
+
+def insist(node, *command):
+    """Repeats a command that is refused until the other nodes count on the drives of one that has just started."""
+    eventually(lambda: succeeds(node, *command))
+
+
+def succeeds(node, *command):
+    done = node.storectl(*command)
+    assert done.returncode == 0, done.stderr
+
+
 @pytest.mark.long
-def test_replaced_disks_that_return_before_their_rebuild_has_ended_are_taken_back(nodes):
+def test_replaced_disks_at_other_paths_serve_the_shards_that_an_object_needs(nodes):
     first, second, third = nodes
-    assert ask(first, "PUT", "/bucket/small", BODY[:1000])[0] == 200
-    first.wait_for_shards("/bucket/key", "/bucket/small")
-    before = {drive.drive for drive in send_request(first.state, ListDrives())}
-    first.storectl("heal", "pause")
+    first.wait_for_shards("/bucket/key")
+    for node in second, third:
+        replace_drive(first, node)
+    wait_for_new_voters(first, 2)
+    first.kill()
+    assert ask(second, "GET", "/bucket/key")[0] == 503
     for node in second, third:
         node.kill()
-        use_default(node)
-        swap(node, "drive2")
-        start(node)
-        send_request(node.state, ReplaceDrive(old=str(node.drive(2))))
-        wait_for_votes(first)
-    for node in second, third:
-        node.kill()
-        swap(node, "drive2")
-        start(node)
-        node.wait_logged("DriveTakenBack")
-    block_until(
-        lambda: (
-            {drive.drive for drive in send_request(first.state, ListDrives()) if drive.votes}
-            == before
-        ),
-        describe=lambda: first.storectl("drive", "list").stdout,
-    )
-    third.kill()  # the disk that has returned to the second node is now needed
-    assert ask(first, "GET", "/bucket/key") == (200, BODY)
-    assert ask(first, "GET", "/bucket/small") == (200, BODY[:1000])
-    start(third)
+        node.locations = (*map(str, (node.drive(1), node.drive(2))), f"{node.root}/drive2.out")
+    start(second, third)
+    block_until(lambda: ask(second, "GET", "/bucket/key") == (200, BODY))
+    start(first)
     first.storectl("heal", "resume")
     wait_whole(first)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("volumes", [DRIVES, VOLUMES], ids=str)
-def test_a_member_that_returns_before_its_successor_is_filled_is_taken_back(nodes, volumes):
+def test_a_replaced_disk_gets_its_place_back_only_from_an_operator(nodes):
     first, _, node = nodes
-    members = {entry["node"] for entry in first.status()["nodes"]}
-    first.storectl("heal", "pause")
+    before = {drive.drive for drive in send_request(first.state, ListDrives())}
+    replace_drive(first, node)
     node.kill()
-    swap(node, *volumes)
-    start(node)
-    wait_warned(first, "takes its place")
-    node.kill()
-    swap(node, *volumes)
+    swap(node, "drive2")
     start(node)
     first.storectl("heal", "resume")
+    wait_warned(first, "To use both disks, mount one at another path")
+    drives = send_request(first.state, ListDrives())
+    (old,) = (drive.drive for drive in drives if drive.state == "leaving")
+    (new,) = (drive.drive for drive in drives if drive.state == "missing")
+    succeeds(node, "drive", "retire", old, "--stop")
+    succeeds(node, "drive", "retire", new, "--yes")
     wait_whole(first)
-    assert {entry["node"] for entry in first.status()["nodes"]} == members
+    assert {drive.drive for drive in send_request(first.state, ListDrives())} == before
 
 
 def wait_for_new_voters(node, count):
@@ -331,17 +339,70 @@ def replace_drives(first, node):
         wait_for_new_voters(first, count)
 
 
-def replace_member(first, node):
+def replace_member(first, node, volumes=VOLUMES):
     """A successor gets no positions during a pause, so its rebuild is slowed down until it votes."""
     for number in range(40):
         assert ask(first, "PUT", f"/bucket/{number}", BODY)[0] == 200
     first.storectl("heal", "speed", "0.05")
     node.kill()
-    swap(node, *VOLUMES)
+    swap(node, *volumes)
     start(node)
     wait_for_new_voters(first, len(DRIVES))
     first.storectl("heal", "pause")
     first.storectl("heal", "speed", "max")
+
+
+@pytest.mark.long
+def test_a_succeeded_member_gets_its_place_back_only_from_an_operator(nodes):
+    first, second, node = nodes
+    members = {entry["node"] for entry in first.status()["nodes"]}
+    replace_member(first, node, DRIVES)
+    (successor,) = {entry["node"] for entry in first.status()["nodes"]} - members
+    node.kill()
+    swap(node, *DRIVES)
+    assert "subdirectory `former`" in refused(node)
+    first.kill()
+    second.kill()
+    (node.state / "former").rename(node.root / "former")
+    shutil.rmtree(node.state)
+    (node.root / "former").rename(node.state)
+    node.start(wait=False)
+    node.wait_logged("NodeWaits")
+    start(first, second)
+    wait_for_one_cluster(*nodes)
+    first.storectl("heal", "resume")
+    wait_warned(first, f"storectl node retire node2#{successor}")
+    insist(first, "node", "retire", str(successor), "--yes")
+    succeeds(first, "node", "remove", str(successor), "--yes")
+    wait_whole(first)
+    assert {entry["node"] for entry in first.status()["nodes"]} == members
+
+
+@pytest.mark.long
+def test_a_succeeded_member_at_another_address_serves_the_shards_that_objects_need(nodes):
+    first, second, node = nodes
+    (old,) = (entry["node"] for entry in first.status()["nodes"] if entry["name"] == "node2")
+    replace_member(first, node)
+    second.kill()
+    paths = [f"/bucket/{number}" for number in range(40)]
+    assert any(ask(first, "GET", path)[0] == 503 for path in paths)
+    root = node.root / "returned"
+    root.mkdir()
+    for name in DRIVES:
+        (node.root / f"{name}.out").rename(root / name)
+    name, _, *seeds = node.arguments
+    arguments = (name, f"--peer-listen=127.0.0.1:{free_port()}", *seeds)
+    returned = NodeProcess(root, 2, node.access_key, node.secret_key, arguments, node.settings)
+    nodes.append(returned)
+    start(returned)
+    for path in paths:
+        block_until(lambda path=path: ask(first, "GET", path) == (200, BODY))
+    start(second)
+    first.storectl("heal", "resume")
+    succeeds(first, "node", "retire", str(old), "--yes")
+    returned.kill()
+    succeeds(first, "node", "remove", str(old), "--yes")
+    wait_whole(first)
 
 
 @pytest.mark.long
@@ -350,22 +411,29 @@ def replace_member(first, node):
     [(replace_drives, DRIVES), (replace_member, VOLUMES)],
     ids=["drives", "member"],
 )
-def test_old_disks_are_not_taken_back_while_an_object_needs_the_new_ones(nodes, replace, volumes):
+def test_old_disks_in_the_place_of_new_ones_cost_no_object_that_needs_those(
+    nodes, replace, volumes
+):
     first, second, node = nodes
     replace(first, node)
+    voters = {drive.drive for drive in send_request(first.state, ListDrives()) if drive.votes}
     second.kill()
     block_until(lambda: ask(first, "PUT", "/bucket/late", BODY)[0] == 200)
     start(second)
     node.kill()
     swap(node, *volumes)
     start(node)
-    wait_warned(first, "Do not erase the new disks")
     first.storectl("heal", "resume")
     wait_warned(first, "'bucket/late' is unreadable")
     assert "give-up" not in str(first.status()["warnings"])
     node.kill()
     swap(node, *volumes)
     start(node)
+    block_until(lambda: ask(first, "GET", "/bucket/late") == (200, BODY))
+    # A new drive that is on the list of no old disk has been retired meanwhile.
+    for drive in send_request(node.state, ListDrives()):
+        if drive.is_retiring and drive.drive in voters:
+            succeeds(node, "drive", "retire", drive.drive, "--stop")
     wait_whole(first)
     assert ask(first, "GET", "/bucket/late") == (200, BODY)
 
