@@ -30,7 +30,7 @@ class DriveRole(enum.Enum):
     REBUILDING = "rebuilding"  # copies rows, and has no vote
     LEARNER = "learner"  # copies rows in a handover or a resize, and votes only on ACCEPTs
     VOTER = "voter"
-    # A source for its successor. It votes on ACCEPTs until a joint quorum has ended.
+    # A source for its replacement. It votes on ACCEPTs until a joint quorum has ended.
     FORMER = "former"
 
 
@@ -193,7 +193,7 @@ class Holdings:
     def keeps_shard(self, owner: RowKey, position: int) -> bool:
         """Returns whether this drive should keep shard number `position` of the bodies of the register `owner`.
 
-        It should if the layout names it for that position of the owner's partition, even if only as a successor.
+        It should if the layout names it for that position of the owner's partition, even if only as a replacement.
         """
         if self.layout is None:
             return position in self.positions
@@ -329,8 +329,8 @@ def _find_role(
 ) -> tuple[DriveRole, int] | None:
     """Returns a drive's role at position `number` of a partition, and the epoch since which it has stored its rows.
 
-    The position names the drive as its holder, as the previous holder, or as the successor in a handover. The result is
-    None for a successor that has not begun to copy.
+    The position names the drive as its holder, its previous holder, or the replacement in a handover. The result is
+    None for a replacement that has not begun to copy.
     """
     position = partition.positions[number]
     resize = partition.resize

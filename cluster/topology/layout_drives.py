@@ -7,7 +7,7 @@ from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.lost_drive import LostDrive
 from cluster.drives.drive import ANSWERING, Drive, DriveStatus
-from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.drives.replacement_drive import ReplacementDrive
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM, DriveRef, Partition
 from cluster.layout.votes import voters_of
@@ -73,7 +73,7 @@ class LayoutDrives:
         for number, position in enumerate(partition.positions):
             if position.previous is not None and not position.data_complete:
                 former = self._find(position.previous, number)
-                drives[number] = SucceedingDrive(drives[number], former)
+                drives[number] = ReplacementDrive(drives[number], former)
         return drives
 
     def drive(self, ref: DriveRef) -> Drive:

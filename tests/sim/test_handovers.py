@@ -346,7 +346,7 @@ MUTANTS = {
     "the shards of the old drive are not compared": (
         shard_without_its_row, not_comparing_shards, "I32",
     ),
-    "the position of a dead successor does not fall back": (
+    "the position of a dead replacement does not fall back": (
         new_drive_that_dies,
         lambda: replaced(next_steps, "find_fallback", lambda _: lambda _: None),
         "I32",

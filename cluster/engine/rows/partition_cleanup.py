@@ -3,7 +3,7 @@
 One pass serves all partitions. It goes through the shards, the repair queue and the rows, in this order. A pass
 that a restart interrupts begins again, and skips what is already deleted.
 
-A partition leaves a drive only when its successor has all rows and shards, so nothing here needs a grace period. The
+A partition leaves a drive only when its replacement has all rows and shards, so nothing here needs a grace period. The
 shards at a position that the layout has given back to the drive are kept, since they cannot be out of date (I6).
 """
 

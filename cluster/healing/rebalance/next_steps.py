@@ -198,7 +198,7 @@ def _begin_for(learner: DriveRef) -> PositionStep:
 
     def step(layout: Layout, target: PositionRef) -> Position:
         if position_at(layout, target).learner != learner:
-            raise WrongStepError(f"{target} has another successor now")
+            raise WrongStepError(f"{target} has another replacement now")
         return begun(layout, target)
 
     return step

@@ -22,7 +22,7 @@ from cluster.drives.drive import (
     ShardCorruptError,
     ShardMissingError,
 )
-from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.drives.replacement_drive import ReplacementDrive
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import DIGEST_BYTES, LostBlock, ShardHeader, digest_root
 from cluster.layout.document import Layout
@@ -73,7 +73,7 @@ class DamagedBody:
             size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk
         )
         self._sources = [
-            (drive.current, drive.previous) if isinstance(drive, SucceedingDrive) else (drive,)
+            (drive.current, drive.previous) if isinstance(drive, ReplacementDrive) else (drive,)
             for drive in context.drives_for(owner)[: part.k + part.m]
         ]
         self._written_off = written_off

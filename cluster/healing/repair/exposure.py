@@ -9,7 +9,7 @@ from collections.abc import Collection, Sequence
 from cluster.base.errors import CorruptError, StaleBucketError, UnavailableError
 from cluster.base.ids import NO_DATA_ID, DataId, DriveId, data_id_hlc
 from cluster.drives.drive import ANSWERING, Drive
-from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.drives.replacement_drive import ReplacementDrive
 from cluster.healing.anti_entropy.missing_rows import find_missed_rows
 from cluster.healing.references import find_queued_part
 from cluster.healing.repair.shards import LackingBody, read_repair_queues
@@ -56,7 +56,7 @@ async def has_exposed_body(
         holders = drives_of(body.partition)[: part.k + part.m]
         intact = body.count_intact(part)
         previous_drives = [
-            drive.previous for drive in holders if isinstance(drive, SucceedingDrive)
+            drive.previous for drive in holders if isinstance(drive, ReplacementDrive)
         ]
         leaving = [drive for drive in (*holders, *previous_drives) if drive.drive_id in stopping]
         if intact >= part.k:

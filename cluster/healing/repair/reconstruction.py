@@ -24,7 +24,7 @@ from cluster.base.path_sizes import SMALL_WORK
 from cluster.base.requesters import BACKGROUND
 from cluster.base.supervision import run_for_each, run_together
 from cluster.drives.drive import ANSWERING, Blob, Drive, DriveError, DriveState, LocalShard, Stage
-from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.drives.replacement_drive import ReplacementDrive
 from cluster.drives.throttle import BackgroundSwitch, Throttle
 from cluster.drives.window import Window
 from cluster.engine.local.file_system.file_threads import FileThreads
@@ -321,7 +321,7 @@ async def _copy_from_previous(
 
 def _list_previous_drives(lost: Sequence[_ShardToRebuild]) -> list[Drive]:
     """Returns the drive from which each shard can be copied, or none at all unless each has one that is in service."""
-    drives = [shard.drive.previous for shard in lost if isinstance(shard.drive, SucceedingDrive)]
+    drives = [shard.drive.previous for shard in lost if isinstance(shard.drive, ReplacementDrive)]
     all_answer = all(drive.state in ANSWERING for drive in drives)
     return drives if all_answer and len(drives) == len(lost) else []
 
@@ -341,7 +341,7 @@ def _list_local_sources(
         position: drive.previous
         for position, drive in drives.items()
         if position in lost
-        and isinstance(drive, SucceedingDrive)
+        and isinstance(drive, ReplacementDrive)
         and drive.previous.state in ANSWERING
     }
     if not sources:

@@ -22,7 +22,7 @@ from cluster.base.errors import ClusterError, StaleBucketError
 from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, RowKey
 from cluster.base.path_sizes import SMALL_WORK
 from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
-from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.drives.replacement_drive import ReplacementDrive
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.drives.window import Window
 from cluster.healing.references import decide_bodies, read_open_parts, read_parts
@@ -190,7 +190,7 @@ async def read_repair_queues(
         previous_answers = {
             position: lacking.get(drive.previous.drive_id)
             for position, drive in enumerate(drives)
-            if isinstance(drive, SucceedingDrive)
+            if isinstance(drive, ReplacementDrive)
         }
         writable = [position for position, drive in enumerate(drives) if _accepts_repairs(drive)]
         bodies += rank_bodies(partition, repairs[partition], answers, writable, previous_answers)
@@ -214,7 +214,7 @@ async def _find_lacking(
     partitions_by_drive = dict[DriveId, tuple[PartitionId, ...]]()
     for partition, members in drives_by_partition.items():
         previous_drives = [
-            drive.previous for drive in members if isinstance(drive, SucceedingDrive)
+            drive.previous for drive in members if isinstance(drive, ReplacementDrive)
         ]
         for drive in (
             *members,

@@ -114,7 +114,7 @@ def revise_parts(
 def without_replaced(part: Part, owner: RowKey, begun: Layout, layout: Layout) -> Part:
     """Returns a new part without its shards on drives that were replaced since the layout `begun`.
 
-    A drive that is still handing its position over counts, because its successor cannot be complete before it has seen
+    A drive that is still handing its position over counts, since its replacement cannot be complete before it has seen
     the writes of this epoch. Raises UnavailableError if too few shards remain (I4).
     """
     if part.shared is not None:

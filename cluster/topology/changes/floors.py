@@ -1,4 +1,4 @@
-"""Passes the promises of former voters to their successors, as the last step of a change by joint consensus (I1).
+"""Passes the promises of former voters to their replacements, as the last step of a change by joint consensus (I1).
 
 A proposal that the old drives O have promised, and a minority has accepted, must not outrank a value that the new
 drives N later choose alone at a lower ballot. Each drive reports a bound on its promises. The highest bound of Qw of O

@@ -40,7 +40,7 @@ def begun(layout: Layout, target: PositionRef) -> Position:
     """Returns a position whose learner accepts states, and copies the rows of its drive."""
     old = position_at(layout, target)
     if old.learner is None:
-        raise WrongStepError(f"{target} has no successor")
+        raise WrongStepError(f"{target} has no replacement")
     if not layout.partition(target.partition).is_settled:
         raise ChangeInFlightError(
             f"a position beside {target} is changing: wait until it has ended"
@@ -68,7 +68,7 @@ def switched(
         raise WrongStepError(f"{target} is not in the handover that began in epoch {since}")
     if old.drive not in synced:
         raise NotSyncedError(
-            f"the successor at {target} has not copied all rows: wait for its sync"
+            f"the replacement at {target} has not copied all rows: wait for its sync"
         )
     return Position(
         drive=old.learner.drive,

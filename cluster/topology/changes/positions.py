@@ -112,7 +112,7 @@ def replacing(
     This needs Qr other voting drives to copy rows from, or Qw if the partition holds the system registers. Several
     positions may rebuild at once.
 
-    If the system registers, a handover or a resize are in the way, the new drive is only designated as the successor,
+    If the system registers, a handover or a resize are in the way, the new drive is only designated as the replacement,
     and takes over afterwards.
     """
     _check_replacement(layout, target, new, accept_data_loss=accept_data_loss, force=force)
@@ -314,7 +314,7 @@ def _voters_before(layout: Layout, target: PositionRef) -> set[DriveId]:
 
 
 def placed_drives(layout: Layout) -> set[DriveId]:
-    """Returns the drives that hold data, including predecessors whose successors are not yet complete."""
+    """Returns the drives that hold data, including previous drives whose replacements are not yet complete."""
     refs: list[DriveRef | None] = []
     for position in layout.distinct_positions:
         refs += (position.ref, position.previous, position.partner)

@@ -215,7 +215,7 @@ class History:
         one.control.epoch = epoch = max(one.control.epoch, epoch)
         layout, before = self.layouts[epoch], self.layouts.get(epoch - 1)
         votes = bool(layout.voters >> one.position & 1)
-        # A drive that has lost its position answers only to let its successor copy from it.
+        # A drive that has lost its position answers only to let its replacement copy from it.
         is_source = not votes and before is not None and one in before.drives
         one.vote(votes if one in layout.drives else is_source)
 

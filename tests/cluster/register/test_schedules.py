@@ -186,7 +186,7 @@ def delete_after_a_replacement(mutant):
     """Deletes a key in a 2+2 set, after a drive that has given a promise is replaced.
 
     A reader writes the old state back at a high ballot, which drive 3 has promised and one drive
-    accepts. The successor of drive 3 copies from two drives that never saw that ballot, and helps
+    accepts. The replacement of drive 3 copies from two drives that never saw that ballot, and helps
     to choose a delete at a lower one. A later reader then finds the state that was written back.
     """
     w, far = Set(mutant, n=4), Ballot(T + 5000, 0, 3)

@@ -180,7 +180,7 @@ class History:
 
 
 def plan_replacement(layout, place, new):
-    """Designates the successor of a working drive, if its partition is at rest and can do without it."""
+    """Designates the replacement of a working drive, if its partition is at rest and can do without it."""
     positions = layout.partition(place.partition).positions
     is_at_rest = all(position.is_settled for position in positions)
     is_needed = (
@@ -192,7 +192,7 @@ def plan_replacement(layout, place, new):
 
 
 def replace_as_planned(layout, place):
-    """Replaces a drive that keeps running by its designated successor, once the other drives are complete."""
+    """Replaces a drive that keeps running by its designated replacement, once the other drives are complete."""
     old = position_at(layout, place)
     others = [
         position for position in layout.partition(place.partition).positions if position is not old

@@ -30,7 +30,7 @@ def test_the_system_set_never_moves_to_a_drive_that_is_leaving():
     assert {ref.node for ref in choose_system_drives(draining, 3)} == {1, 4, 5}
 
 
-def test_data_is_not_given_up_by_naming_a_successor():
+def test_data_is_not_given_up_by_naming_a_replacement():
     layout = make_layout(3, 1, 2, 1, system=3)
     partial = replace(layout.partitions[0].positions[1], data_complete=False)
     positions = (layout.partitions[0].positions[0], partial, layout.partitions[0].positions[2])
@@ -40,7 +40,7 @@ def test_data_is_not_given_up_by_naming_a_successor():
     assert begin_replacement(layout, PLACE, NEW, accept_data_loss=True)
 
 
-def test_drives_are_needed_until_their_successors_have_all_data():
+def test_drives_are_needed_until_their_replacements_have_all_data():
     layout = make_layout(6, 1, 4, 2)
     old = position_at(layout, PLACE).drive
     moving = designate(layout, PLACE, NEW)

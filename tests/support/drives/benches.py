@@ -18,7 +18,7 @@ from cluster.base.ids import BucketId, DataId, DriveId, OpId, RowKey, UploadId
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.drive import Drive, DriveState
-from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.drives.replacement_drive import ReplacementDrive
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE
 from cluster.engine.local.drive import LocalDrive, open_local_drive
@@ -220,17 +220,17 @@ class MemoryBench:
         self.drive.disk.index.corrupt.add(row)
 
 
-class SucceedingBench(MemoryBench):
+class ReplacementBench(MemoryBench):
     """A drive that has taken over the position of another one, which is empty."""
 
-    def fresh(self) -> "SucceedingBench":
+    def fresh(self) -> "ReplacementBench":
         """Returns a new bench of the same kind."""
-        return SucceedingBench()
+        return ReplacementBench()
 
     @contextlib.asynccontextmanager
-    async def open(self) -> AsyncIterator[SucceedingDrive]:
+    async def open(self) -> AsyncIterator[ReplacementDrive]:
         async with MemoryBench().open() as former, super().open() as drive:
-            both = SucceedingDrive(drive, former)
+            both = ReplacementDrive(drive, former)
             both.collect = drive.collect  # type: ignore[attr-defined]
             yield both
 

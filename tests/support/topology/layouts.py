@@ -73,9 +73,9 @@ def with_system_apart(layout: Layout) -> Layout:
     return replace(layout, system_set=SYSTEM, system=(drive_ref(1, 99),))
 
 
-def designate(layout, target, successor):
+def designate(layout, target, replacement):
     """Returns the next layout, in which a position names the drive that is to take it over, or none."""
-    position = replace(position_at(layout, target), learner=successor)
+    position = replace(position_at(layout, target), learner=replacement)
     return change_positions(layout, {target: lambda *_: position})
 
 

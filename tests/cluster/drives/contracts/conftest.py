@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.drives.benches import LocalBench, MemoryBench, SucceedingBench
+from tests.support.drives.benches import LocalBench, MemoryBench, ReplacementBench
 from tests.support.drives.gateway_bench import GatewayBench
 from tests.support.drives.postgres_bench import PostgresBench
 from tests.support.drives.remote_bench import RealRemoteBench, RemoteBench
@@ -28,7 +28,7 @@ def pytest_itemcollected(item):
         "memory without cache",
         "remote",
         "gateway",
-        "succeeding",
+        "replacement",
         pytest.param("remote over QUIC", marks=pytest.mark.long),
         pytest.param("postgres", marks=pytest.mark.long),
         pytest.param("postgres without cache", marks=pytest.mark.long),
@@ -48,8 +48,8 @@ def bench(request, tmp_path):
             return PostgresBench()
         case "postgres without cache":
             return PostgresBench(cache_bytes=0)
-        case "succeeding":
-            return SucceedingBench()
+        case "replacement":
+            return ReplacementBench()
         case "gateway":
             return GatewayBench(tmp_path)
         case "remote":

@@ -130,7 +130,7 @@ export async function addDrive() {
 
 function describeReplacement(plan, mayLoseData) {
   const { old } = plan;
-  const successor = plan.new
+  const replacement = plan.new
     ? ["The unused drive ", h("code", plan.new.path)]
     : [
         plan.renews_index ? "With a new index, the directory " : "The empty directory ",
@@ -139,7 +139,7 @@ function describeReplacement(plan, mayLoseData) {
   return [
     h(
       "p",
-      successor,
+      replacement,
       ` of node ${plan.node_name} takes its place, and is rebuilt from the other drives.`,
     ),
     riskNote(plan.tolerates_drives, plan.tolerates_drives_then),

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.drives.drive import DriveError, ShardMissingError
-from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.drives.replacement_drive import ReplacementDrive
 from tests.support.drives.benches import MemoryBench, header, stage
 
 BLOCKS = [b"one", b"two"]
@@ -11,7 +11,7 @@ BLOCKS = [b"one", b"two"]
 
 async def test_shards_not_yet_copied_are_read_from_the_predecessor():
     async with MemoryBench().open() as new, MemoryBench().open() as former:
-        drive = SucceedingDrive(new, former)
+        drive = ReplacementDrive(new, former)
         digests = await stage(former, header(1), BLOCKS)
         assert list(await drive.read_blocks(header(1), 0, [3, 3])) == BLOCKS
         assert await drive.read_digests(header(1), 2) == digests

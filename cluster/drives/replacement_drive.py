@@ -17,7 +17,7 @@ from cluster.register.remote_bodies import ReferenceCheck
 _T = TypeVar("_T")
 
 
-class SucceedingDrive:
+class ReplacementDrive:
     """A Drive that reads shards from the position's previous drive when the current one cannot supply them."""
 
     def __init__(self, drive: Drive, previous: Drive) -> None:
