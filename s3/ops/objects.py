@@ -102,28 +102,14 @@ async def parse_put_object(context: Context, request: S3Request) -> PutObject:
 
 async def put_object(context: Context, request: S3Request, parsed: PutObject) -> Response:
     """PutObject."""
-    meta = parsed.meta
     expect = parsed.expect
     origin = parsed.origin
     imported = None if origin is None else origin.imported
     imported_etag = "" if origin is None else origin.etag
     body = request.body()
     body.ensure_checksum()
-    stored = meta
-
-    def summarize(size: int) -> BodySummary:
-        nonlocal stored
-        verified = body.verify(size)
-        stored = with_checksum(meta, verified.checksum)
-        return BodySummary(
-            etag=imported_etag or verified.md5.hex(),
-            attributes=encode(stored),
-            imported=imported,
-            fill_gap=gap_filler(request, origin),
-        )
-
     bucket = await find_bucket(request)
-    meta = await in_bucket(context, request, meta, bucket)
+    meta = await in_bucket(context, request, parsed.meta, bucket)
     check_importable(origin, bucket)
     meta = with_default_retention(context, request, meta, bucket, origin)
     if expect:
@@ -131,6 +117,18 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         # Fail early to spare the client the upload. The commit checks the preconditions again.
         await context.objects.check(bucket, request.key, expect)
     meta, secret = await with_key(context, meta, request.headers)
+    stored = meta  # `summarize` adds the checksum, which is known only after the last byte
+
+    def summarize(size: int) -> BodySummary:
+        nonlocal stored
+        verified = body.verify(size)
+        stored = with_checksum(meta, verified.checksum)
+        etag = imported_etag or verified.md5.hex()
+        fill_gap = gap_filler(request, origin)
+        return BodySummary(
+            etag=etag, attributes=encode(stored), imported=imported, fill_gap=fill_gap
+        )
+
     cause = CauseName.POST if request.head.method == "POST" else CauseName.PUT
     put = PutRequest(
         source=body,
