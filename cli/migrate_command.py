@@ -18,7 +18,6 @@ from cli.profiles import normalize_url
 from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
 from cluster.state.config import expand_directories
-from cluster.state.directory import HIDDEN_HOME
 
 if TYPE_CHECKING:
     from cli.migrate.source import MigrationSource
@@ -133,7 +132,7 @@ def migrate_command(
     BUCKET, their users, keys, groups, policies and quotas are carried over, too, which needs --state, --endpoint or
     --profile for TARGET.
 
-    If TARGET has imported SOURCE in place, the command only fills gaps, and adds what MinIO has stored since.
+    If TARGET has imported MinIO in place, the command refuses to copy identities, and the buckets of that import.
 
     Run the command again to resume it, or to catch up with SOURCE. It ends with a report, and exits with status 1 if
     something was not carried over.
@@ -141,6 +140,7 @@ def migrate_command(
     # Other commands, and the help, need not wait for Trio.
     from cli.migrate import run  # noqa: PLC0415
     from cli.migrate.context import Migration  # noqa: PLC0415
+    from cli.migrate.imported_target import refuse_merge  # noqa: PLC0415
     from cli.migrate.report import MigrationReport  # noqa: PLC0415
     from cli.minio.volume_reader.identities import read_identities  # noqa: PLC0415
     from cli.minio.volume_reader.source import VolumeSource  # noqa: PLC0415
@@ -155,14 +155,15 @@ def migrate_command(
         store = VolumeSource(volume, source_access_key)
     secret = _secret(secret_file, "--secret-file", "STORECTL_SECRET_KEY")
     server = run.open_server(target, access_key, secret, trust)
-    minio = run.open_export(iam_export, state) if iam_export else None
-    migration = Migration(source=store, target=server, report=report, **options)
-    if imported := run.find_import(store, server, buckets):
-        homes = [] if volume is None else [drive / HIDDEN_HOME for drive in volume.drives]
-        run.run_catch_up(migration, imported, homes, buckets, minio, as_json=as_json)
-    if volume is not None and minio is None and not buckets:
+    has_identities = iam_export is not None or (volume is not None and not buckets)
+    refuse_merge(store, server, buckets, has_identities=has_identities)
+    minio = None
+    if iam_export is not None:
+        minio = run.open_export(iam_export, state)
+    elif volume is not None and has_identities:
         call_node(state, ListPolicies())  # ends the command if the target cannot be administered
         minio = run.MinioImport(read_identities(volume, report), state)
+    migration = Migration(source=store, target=server, report=report, **options)
     run.run_migration(migration, buckets, minio, as_json=as_json)
 
 

@@ -13,6 +13,7 @@ import attrs
 from s3.authorization.access import RequestAccess
 from s3.objects.imports import (
     CHANGED,
+    IMPORT_STATUS,
     IMPORTED_ETAG,
     IMPORTED_TIME,
     IMPORTED_VERSION,
@@ -31,6 +32,7 @@ from s3.ops import (
     complete_upload,
     copying,
     delete_objects,
+    import_status,
     listing,
     multipart,
     object_attributes,
@@ -735,6 +737,15 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
         parse=replicas.parse_replica_attributes,
         run=replicas.put_replica_attributes,
         accepts=BODY_CHECKSUMS | replicas.ATTRIBUTE_HEADERS,
+    ),
+    S3Operation(
+        "GetImportStatus",
+        "GET",
+        SERVICE,
+        query=IMPORT_STATUS,
+        action=MAY_IMPORT,
+        admits=[MAY_IMPORT],
+        run=import_status.get_import_status,
     ),
     S3Operation(
         "GetObjectAcl",

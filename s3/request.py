@@ -1,6 +1,6 @@
 """The two arguments of every S3 operation: the authenticated request, and the server's shared context."""
 
-from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Hashable, Mapping, Sequence
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -153,6 +153,10 @@ async def _nothing_registered(_kind: str, _type: type[_T]) -> Mapping[str, _T]:
     return {}
 
 
+async def _nothing_imported() -> None:
+    return None
+
+
 @attrs.frozen(kw_only=True)
 class Context:
     """The object store and the settings that all operations share."""
@@ -169,6 +173,8 @@ class Context:
     # Maps (account, user) to an id, or to None if unknown. User "" is the account itself. Raises UnavailableError.
     find_id: Callable[[str, str], Awaitable[str | None]] = _name_as_id
     find_registered: FindRegistered = _nothing_registered
+    # Returns the names of the buckets that were imported from MinIO in place, or None if there was no such import.
+    find_imported_buckets: Callable[[], Awaitable[Collection[str] | None]] = _nothing_imported
     ignores_public_acls: bool = False  # new buckets start with IgnorePublicAcls
     default_cors: DefaultCors | None = None
     dialect: S3Dialect | None = None

@@ -1,18 +1,15 @@
 """Migrates whole buckets: lists both sides in step, and hands each key to a pool of tasks."""
 
 from collections.abc import Sequence
-from functools import partial
 
 import attrs
 import trio
 
-from cli.migrate.catch_up import CatchUp
 from cli.migrate.context import BucketMigration, Migration
-from cli.migrate.keys import ONLY_ON_NODE, migrate_key
-from cli.migrate.plan import plan_catch_up
+from cli.migrate.keys import migrate_key
 from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
-from cli.migrate.settings import copy_settings, examine_bucket, prepare_bucket
+from cli.migrate.settings import copy_settings, prepare_bucket
 from cli.migrate.source import MigrationSource, SourceListing
 from cluster.base.supervision import run_together
 from ext.remotes.listing import KeyListing, ListedKey, ListedVersion, list_key
@@ -20,10 +17,6 @@ from s3.remote import RemoteError
 
 _Job = tuple[str, Sequence[ListedVersion], Sequence[ListedVersion]]  # key, originals, copies
 _KEYS_AHEAD = 1000  # so that the tasks have work while the next page is listed
-_DELETED_BUCKET = (
-    "This bucket has been deleted in the target, and stays deleted. To add what MinIO has stored in it since the "
-    "import, create it, and run the command again."
-)
 _SURPLUS_BUCKET = (
     "Only the target has this bucket, and --delete leaves it alone. If it was deleted from the source, delete it from "
     "the target with its objects. Otherwise, name the buckets to copy."
@@ -41,14 +34,11 @@ async def migrate_bucket(run: Migration, name: str) -> None:
     try:
         originals = await run.source.listing(name, report)
         first = await originals.next()  # fails for a missing bucket, before anything is created
-        if run.catch_up is None:
-            await prepare_bucket(bucket)
-            await _migrate_keys(bucket, first, originals)
-            # A setting that only the target has may stand in for one that the source could not read.
-            deletes = run.deletes and not bucket.has_gaps
-            await copy_settings(attrs.evolve(run, deletes=deletes), name)
-        else:
-            await _catch_up(bucket, run.catch_up, first, originals)
+        await prepare_bucket(bucket)
+        await _migrate_keys(bucket, first, originals)
+        # A setting that only the target has may stand in for one that the source could not read.
+        deletes = run.deletes and not bucket.has_gaps
+        await copy_settings(attrs.evolve(run, deletes=deletes), name)
     except RemoteError as error:
         if not error.status:
             raise
@@ -73,53 +63,6 @@ async def report_surplus_buckets(run: Migration, originals: Sequence[str]) -> No
         return
     for name in sorted(set(copies).difference(originals)):
         run.report.add(Finding(is_loss=True, reason=_SURPLUS_BUCKET, bucket=name))
-
-
-async def _catch_up(
-    bucket: BucketMigration, catch_up: CatchUp, first: ListedKey | None, originals: SourceListing
-) -> None:
-    """Leaves the settings of an existing bucket alone, and creates only one that the target has never had."""
-    run = bucket.run
-    name = bucket.name
-    is_imported = name in catch_up.volume.buckets
-    if not await examine_bucket(bucket):
-        if is_imported or catch_up.was_added(name):
-            has_new = await _has_new_versions(bucket, catch_up, first, originals)
-            bucket.report(_DELETED_BUCKET, "", is_loss=has_new)
-            return
-        if not catch_up.may_add:
-            bucket.report(ONLY_ON_NODE, "")
-            return
-        if doubt := catch_up.explain_doubt(name):
-            bucket.report(doubt, "")
-            return
-        # The settings come first, because a later run cannot tell whether they were changed in the target.
-        with catch_up.adding(name) as note_begun:
-            await note_begun()
-            await prepare_bucket(bucket)
-        await copy_settings(run, name)
-    if not is_imported:
-        catch_up.note_added(name)
-    await _migrate_keys(bucket, first, originals)
-
-
-async def _has_new_versions(
-    bucket: BucketMigration,
-    catch_up: CatchUp,
-    listed_key: ListedKey | None,
-    originals: SourceListing,
-) -> bool:
-    """Returns whether the source has a version that MinIO has stored since the import, and no catch-up has added.
-
-    It examines `listed_key`, and then consumes the rest of the listing `originals`.
-    """
-    period_ms = catch_up.period_ms(bucket.run.target.now())
-    while listed_key is not None:
-        was_added = partial(catch_up.was_added, bucket.name, listed_key.key)
-        if plan_catch_up(listed_key.versions, [], period_ms, was_added).new:
-            return True
-        listed_key = await originals.next()
-    return False
 
 
 async def _migrate_keys(

@@ -3,7 +3,6 @@
 import attrs
 import trio
 
-from cli.migrate.catch_up import CatchUp
 from cli.migrate.report import Finding, MigrationReport
 from cli.migrate.source import MigrationSource
 from ext.remotes.listing import ListedVersion
@@ -22,7 +21,6 @@ class Migration:
         is_dry_run: Nothing is changed.
         shares_targets: The target has the notification targets of the source, under the same names.
         is_from_minio: The source is MinIO, where ACLs have no effect and policies have another meaning.
-        catch_up: It is set if the target has imported the source in place.
     """
 
     source: MigrationSource
@@ -35,7 +33,6 @@ class Migration:
     is_dry_run: bool = False
     shares_targets: bool = False
     is_from_minio: bool = False
-    catch_up: CatchUp | None = None
     transfers: trio.Semaphore = attrs.field(
         init=False,
         default=attrs.Factory(lambda self: trio.Semaphore(self.parallel), takes_self=True),

@@ -10,7 +10,7 @@ import base64
 import hashlib
 import math
 import re
-from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from itertools import accumulate, pairwise
@@ -19,7 +19,6 @@ import attrs
 import trio
 
 from cli.migrate.attributes import import_headers, report_dropped
-from cli.migrate.catch_up import BeforeCommit
 from cli.migrate.context import BucketMigration
 from cli.migrate.source import OriginalVersion
 from cluster.base.supervision import run_for_each
@@ -51,7 +50,6 @@ class VersionCopy:
     original: OriginalVersion
     conditions: Mapping[str, str]
     identity: Mapping[str, str]
-    before_commit: BeforeCommit
 
     async def run(self) -> str:
         """Returns the id of the copy, which is empty in an unversioned bucket. Raises RemoteError."""
@@ -78,11 +76,9 @@ class VersionCopy:
                     for name in _CHECKSUM_HEADERS.keys() & original.headers.keys()
                     if "-" not in original.headers[name]  # not a checksum of checksums
                 }
-                if not self.version.size:
-                    await self.before_commit()
-                body = self._announce_end(original.body)
+                request = self._write("PUT", {}, headers, original.body)
                 try:
-                    stored, _ = await run.target.call(self._write("PUT", {}, headers, body))
+                    stored, _ = await run.target.call(request)
                 except RemoteError as error:
                     if trusts_etag and error.code == "BadDigest":
                         raise _ETagMismatchError from error
@@ -90,15 +86,6 @@ class VersionCopy:
         run.report.counts.copied_bytes += self.version.size
         self._report(original.headers, matches_etag=md5 == self.version.etag)
         return stored.get("x-amz-version-id", "")
-
-    async def _announce_end(self, body: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
-        """Yields the body of a PUT, and awaits `before_commit` before the piece that completes it."""
-        remaining = self.version.size
-        async for piece in body:
-            remaining -= len(piece)
-            if remaining <= 0:
-                await self.before_commit()
-            yield piece
 
     async def _upload(self, *, trusts_etag: bool) -> str:
         run = self.bucket.run
@@ -175,7 +162,6 @@ class VersionCopy:
         headers = {"x-amz-mp-object-size": str(self.version.size), **self.conditions}
         request = self._write("POST", upload, headers, body)
         target = self.bucket.run.target
-        await self.before_commit()
         await target.document(request, "CompleteMultipartUploadResult")
         # A slow completion has no version id in its head, whereas a repeated one is quick and has the same result.
         stored, _ = await target.call(request)

@@ -1,16 +1,10 @@
 """Brings the versions of one key in the target up to date with the source."""
 
 from collections.abc import Sequence
-from functools import partial
 
-import trio
-from msgspec.structs import replace
-
-from cli.migrate.catch_up import BeforeCommit, CatchUp
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
-from cli.migrate.plan import UNREADABLE_ETAG, may_keep_order, plan_catch_up, plan_key, portable_id
-from cluster.base.clock import Ballot
+from cli.migrate.plan import may_keep_order, plan_key, portable_id
 from cluster.objects.model import NULL
 from ext.remotes.attributes import attribute_updates, read_attributes
 from ext.remotes.listing import ListedVersion, list_key
@@ -31,26 +25,6 @@ _UNLISTED = (
     "MinIO serves this key but does not list it, because an object has the name of one of its directories. Its copy "
     "stays, but may be outdated, and other keys in that directory may be missing. Delete all versions of that object "
     "in MinIO, or stop MinIO and migrate from its directories."
-)
-_LEFT_OUT = (
-    "This version is left out, because it has been deleted or replaced in the target, or is not dated between the "
-    "import and now. If you need it, download it from MinIO and upload it."
-)
-_CHANGED_IN_BOTH = (
-    "Clients have written this key in both stores, and the bucket has no versioning, so the target's object stays. To "
-    "take MinIO's, delete the target's, and run the command again."
-)
-_NO_VERSIONING = (
-    "Only MinIO has versioning in this bucket, so this old version or delete marker is left out. To add it, enable "
-    "versioning in the target, and run the command again."
-)
-_STRICTER_LOCK = (
-    "This version has a legal hold or a longer retention only in MinIO. Unless that was lifted in the target on "
-    "purpose, set it there."
-)
-ONLY_ON_NODE = (
-    "MinIO has stored this since the import. To add it, run the command on the machine or in the container of the "
-    "node, where it can note what it has added."
 )
 _NO_KMS_KEY = ". Create it with `storectl encryption-key create NAME`, and run the command again."
 
@@ -75,10 +49,7 @@ async def migrate_key(
             copies = await list_key(run.target, bucket.name, key)
         is_first = False
         try:
-            if run.catch_up is None:
-                await _reconcile(bucket, key, originals, copies)
-            else:
-                await _catch_up(bucket, run.catch_up, key, originals, copies)
+            await _reconcile(bucket, key, originals, copies)
         except RemoteError as error:
             if error.status not in {404, 412} or error.code == "NoSuchBucket":
                 raise
@@ -131,120 +102,6 @@ async def _reconcile(
             bucket.report(_SURPLUS, key, copy, is_loss=False)
 
 
-async def _catch_up(
-    bucket: BucketMigration,
-    catch_up: CatchUp,
-    key: str,
-    originals: Sequence[ListedVersion],
-    copies: Sequence[ListedVersion],
-) -> None:
-    """Fills the gaps of a key, and adds its new versions. It changes nothing that clients have written."""
-    run = bucket.run
-    period_ms = catch_up.period_ms(run.target.now())
-    plan = plan_catch_up(
-        originals, copies, period_ms, partial(catch_up.was_added, bucket.name, key)
-    )
-    for original, copy in plan.present:
-        if original.mtime_ms in period_ms:
-            catch_up.note_added(bucket.name, key, original)
-        await _compare_locks(bucket, key, original, copy)
-        await _record(bucket, key, original, copy.version_id)
-        run.report.counts.present_versions += 1
-    for original in plan.left_out:
-        bucket.report(_LEFT_OUT, key, original, is_loss=False)
-    current = copies[-1] if copies else None
-    fillings = set(plan.fillings)
-    missing = fillings.union(plan.new)
-    for position, original in enumerate(originals):
-        if original not in missing:
-            continue
-        try:
-            if original in fillings:
-                kept_id = portable_id(original, is_suspended=False) if bucket.is_versioned else ""
-                await _copy(bucket, key, original, current, kept_id)
-                catch_up.note_added(bucket.name, key, original)
-            elif not bucket.is_versioned and (original.is_marker or original is not originals[-1]):
-                bucket.report(_NO_VERSIONING, key, original)
-            else:
-                await _add_new(bucket, catch_up, key, original, position, current)
-        except RemoteError as error:
-            if not (refusal := run.source.refusal(error)):
-                raise
-            bucket.report(refusal, key, original)
-
-
-async def _add_new(
-    bucket: BucketMigration,
-    catch_up: CatchUp,
-    key: str,
-    original: ListedVersion,
-    position: int,
-    current: ListedVersion | None,
-) -> None:
-    """Adds a version that the target has never had, unless that would destroy what a client has written.
-
-    Where there are versions, it is inserted by its time, so that later writes and deletions stay on top.
-    """
-    if not catch_up.may_add:
-        bucket.report(ONLY_ON_NODE, key, original)
-        return
-    if current is None and catch_up.was_held(bucket.name, key, original):
-        bucket.report(_LEFT_OUT, key, original, is_loss=False)
-        return
-    # Without versioning, an object in the target shows that no deletion has followed an earlier write.
-    may_be_deleted = current is None or bucket.is_versioned
-    if may_be_deleted and (doubt := catch_up.explain_doubt(bucket.name, key, original)):
-        bucket.report(doubt, key, original)
-        return
-    is_from_client = current is not None and _is_from_client(bucket, catch_up, key, current)
-    replaces_null = (
-        bucket.is_suspended
-        and current is not None
-        and current.version_id == NULL
-        and portable_id(original, is_suspended=False) == NULL
-        and not original.is_marker
-    )
-    if bucket.is_versioned and (is_from_client or not replaces_null):
-        kept_id = _ordered_id(bucket, original, position)
-        with catch_up.adding(bucket.name, key, original) as note_begun:
-            await _copy(bucket, key, original, current, kept_id, before_commit=note_begun)
-    elif current is not None and is_from_client:
-        bucket.report(_CHANGED_IN_BOTH, key, original, is_loss=current.second <= original.second)
-        catch_up.note_offered(bucket.name, key, original)
-    else:
-        with catch_up.adding(bucket.name, key, original) as note_begun:
-            await _copy(bucket, key, original, current, before_commit=note_begun)
-        catch_up.note_added(bucket.name, key, replace(original, version_id=NULL))
-
-
-def _is_from_client(
-    bucket: BucketMigration, catch_up: CatchUp, key: str, copy: ListedVersion
-) -> bool:
-    """Returns whether a version in the target came neither from the import nor from a catch-up."""
-    is_imported = copy.second <= catch_up.volume.imported_ms // 1000
-    return not is_imported and not catch_up.was_added(bucket.name, key, copy)
-
-
-def _ordered_id(bucket: BucketMigration, original: ListedVersion, position: int) -> str:
-    """Returns the value of IMPORTED_VERSION that inserts a version by its time, with its own id if possible."""
-    order = Ballot(original.mtime_ms, 1, position).pack().hex()
-    version_id = portable_id(original, is_suspended=False)
-    keeps_id = version_id == NULL or (version_id and bucket.takes_ids)
-    return f"{version_id}:{order}" if keeps_id else order
-
-
-async def _compare_locks(
-    bucket: BucketMigration, key: str, original: ListedVersion, copy: ListedVersion
-) -> None:
-    if bucket.run.is_quick or original.is_marker or not bucket.has_lock:
-        return
-    stored = bucket.run.source.original(bucket.name, key, original)
-    wanted = (await stored.attributes(await stored.head(), has_lock=True)).lock
-    actual = (await read_attributes(bucket.run.target, bucket.name, key, copy)).lock
-    if wanted.hold > actual.hold or wanted.until_ms > actual.until_ms:
-        bucket.report(_STRICTER_LOCK, key, original, is_loss=False)
-
-
 async def _copy_missing(
     bucket: BucketMigration,
     key: str,
@@ -254,9 +111,7 @@ async def _copy_missing(
 ) -> ListedVersion | None:
     """Copies versions in their order. Returns the target's null version if that of the source has replaced it."""
     keeps_order = bucket.has_order_keys and may_keep_order(originals, copies)
-    old_null = next(
-        (copy for copy in copies if copy.version_id == NULL and copy.etag != UNREADABLE_ETAG), None
-    )
+    old_null = next((copy for copy in copies if copy.version_id == NULL), None)
     current = copies[-1] if copies else None
     replaced = None
     for original in missing:
@@ -305,8 +160,6 @@ async def _copy(
     original: ListedVersion,
     current: ListedVersion | None,
     kept_id: str = "",
-    *,
-    before_commit: BeforeCommit = trio.lowlevel.checkpoint,
 ) -> None:
     """Adds a version or a delete marker to the target, whose newest version is believed to be `current`."""
     run = bucket.run
@@ -316,7 +169,6 @@ async def _copy(
         counts.copied_bytes += original.size
     elif original.is_marker:
         headers = {IMPORTED_TIME: date_text(original.mtime_ms), **identity}
-        await before_commit()
         stored, _ = await run.target.call(RemoteRequest("DELETE", bucket.name, key, {}, headers))
         await _record(bucket, key, original, stored.get("x-amz-version-id", ""))
     else:
@@ -328,7 +180,7 @@ async def _copy(
             else:
                 conditions["if-match"] = f'"{current.etag}"'
         content = run.source.original(bucket.name, key, original)
-        transfer = VersionCopy(bucket, key, original, content, conditions, identity, before_commit)
+        transfer = VersionCopy(bucket, key, original, content, conditions, identity)
         new_id = await transfer.run() or (NULL if bucket.is_suspended else "")
         await _record(bucket, key, original, new_id)
     if original.is_marker:

@@ -7,15 +7,12 @@ listings show what is left to do.
 import re
 import uuid
 from collections import defaultdict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
 from cluster.objects.model import FOREIGN_PATTERN, NULL, ORDER_PATTERN
 from ext.remotes.listing import ListedVersion
-
-# The ETag of a gap, which holds the place of a version that an import could not read.
-UNREADABLE_ETAG = "unreadable"
 
 _Shape = tuple[int, int, bool]  # the second of a version, its size, and whether it is a marker
 
@@ -36,91 +33,13 @@ class KeyPlan(msgspec.Struct, frozen=True, kw_only=True):
     surplus: Sequence[ListedVersion]
 
 
-class CatchUpPlan(msgspec.Struct, kw_only=True):
-    """What a catch-up does with the source's versions of one key. All lists begin with the oldest.
-
-    Attributes:
-        present: Those that the target has, each with its copy.
-        fillings: Those for which it has a gap.
-        new: Those that it has never had.
-        left_out: Those that it lacks, but may have had.
-    """
-
-    present: list[tuple[ListedVersion, ListedVersion]] = []
-    fillings: list[ListedVersion] = []
-    new: list[ListedVersion] = []
-    left_out: list[ListedVersion] = []
-
-
-class _Copies:
-    """Finds the target's copy of a version by its id, or else by its time, size and ETag."""
-
-    def __init__(self, source: Sequence[ListedVersion], target: Sequence[ListedVersion]) -> None:
-        source_ids = {version.version_id for version in source} - {NULL, ""}
-        self._by_id: dict[str, ListedVersion] = {}
-        self._by_shape = defaultdict[_Shape, deque[ListedVersion]](deque)
-        for copy in target:
-            if copy.version_id in source_ids:
-                self._by_id[copy.version_id] = copy
-            else:
-                self._by_shape[_shape_of(copy)].append(copy)
-
-    def take(self, version: ListedVersion) -> ListedVersion | None:
-        """Returns the copy, if there is one. It must be called for the oldest version first."""
-        if version.version_id in self._by_id:
-            return self._by_id[version.version_id]
-        alike = self._by_shape[_shape_of(version)]
-        if alike and (alike[0].etag == version.etag or not version.keeps_etag):
-            return alike.popleft()
-        return None
-
-
-def plan_catch_up(
-    source: Sequence[ListedVersion],
-    target: Sequence[ListedVersion],
-    period_ms: range,
-    was_added: Callable[[ListedVersion], bool],
-) -> CatchUpPlan:
-    """Compares two lists of versions, oldest first, in linear time. Only a version from `period_ms` can be new."""
-    gaps = {(copy.version_id, copy.second) for copy in target if copy.etag == UNREADABLE_ETAG}
-    # A gap without a time stands for all versions of a key whose metadata could not be read.
-    has_had_none = any(second == 0 for _, second in gaps)
-    copies = _Copies(source, target)
-    plan = CatchUpPlan()
-    for version in source:
-        may_be_new = has_had_none or version.mtime_ms in period_ms
-        if (version.version_id or NULL, version.second) in gaps:
-            plan.fillings.append(version)
-        elif (copy := copies.take(version)) is not None:
-            plan.present.append((version, copy))
-        elif may_be_new and not was_added(version):
-            plan.new.append(version)
-        else:
-            plan.left_out.append(version)
-    return plan
-
-
 def plan_key(
     source: Sequence[ListedVersion], target: Sequence[ListedVersion], *, is_versioned: bool
 ) -> KeyPlan:
-    """Compares two lists of versions, oldest first, in linear time. `is_versioned` describes the target bucket."""
-    gaps = {copy.version_id for copy in target if copy.etag == UNREADABLE_ETAG}
-    if not (gaps and is_versioned):
-        return _plan_in_order(source, target, is_versioned=is_versioned)
-    # A version takes the place of its gap, however old that is, so neither takes part in the order.
-    plan = _plan_in_order(
-        [version for version in source if version.version_id not in gaps],
-        [copy for copy in target if copy.version_id not in gaps],
-        is_versioned=True,
-    )
-    fillings = [version for version in source if version.version_id in gaps]
-    return msgspec.structs.replace(plan, missing=[*fillings, *plan.missing])
+    """Compares two lists of versions, oldest first, in linear time. `is_versioned` describes the target bucket.
 
-
-def _plan_in_order(
-    source: Sequence[ListedVersion], target: Sequence[ListedVersion], *, is_versioned: bool
-) -> KeyPlan:
-    """Plans a key whose missing versions can only be added on top of those that the target has."""
+    Missing versions can only be added on top of those that the target has.
+    """
     copies, surplus = _match_in_order(source, target)
     # A client may have written to the target since the cut-over. An older version must never replace or hide that.
     newest_second = max((copy.second for copy in surplus), default=0)

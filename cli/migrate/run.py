@@ -8,38 +8,25 @@ from pathlib import Path
 from typing import NamedTuple, NoReturn
 
 import attrs
-import msgspec
 import trio
 
 from cli import exits
 from cli.client import call_node, describe_silence
 from cli.exits import fail
 from cli.migrate.buckets import migrate_bucket, report_surplus_buckets
-from cli.migrate.catch_up import IMPORT_QUERY, ImportedVolume, open_catch_up
 from cli.migrate.context import Migration
 from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.importing import import_identities, import_quotas
 from cli.migrate.output import print_report, show_progress
-from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
 from cli.migrate.settings import report_unlike_minio
 from cli.migrate.source import MigrationSource
 from cli.output.console import paragraph, print_json
 from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
-from s3.ops.gaps import FILL_GAP
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteError, RemoteS3
 
 _RESUME = "Run the same command again to continue."
-_UNKNOWN_SOURCE = (
-    "TARGET has imported a MinIO in place, and SOURCE does not say whether it is that one, so nothing was copied. Use "
-    "a key of SOURCE that has admin:ServerInfo, such as that of its root user, and a URL that reaches its admin API"
-)
-_ONLY_ADDS = (
-    "The target has imported this MinIO in place, so only gaps are filled, and what MinIO has stored since is added. "
-    "If you have changed users, keys, policies, quotas, the settings of existing buckets, or the tags and locks of "
-    "existing versions in MinIO since then, repeat that in the target."
-)
 
 
 @attrs.frozen
@@ -76,88 +63,6 @@ def open_server(url: str, access_key: str, secret: str, authorities: Sequence[Pa
         except OSError as error:
             fail(f"{path} has no certificate in PEM format: {error}", exits.CONFIG)
     return RemoteS3(url, access_key, secret, time.time, tls=tls)  # noqa: TID251 - the real clock enters here
-
-
-def find_import(
-    source: MigrationSource, target: RemoteS3, buckets: Sequence[str]
-) -> ImportedVolume | None:
-    """Returns the import if the target has imported the source in place. Ends the command if that stays unknown."""
-    try:
-        imported = trio.run(_find_import, source, target, buckets)
-    except RemoteError as error:
-        fail(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
-    except ConfigError as error:
-        fail(str(error), exits.CONFIG)
-    if imported is not None and not imported.homes:
-        fail(
-            f"TARGET has imported this MinIO in place, so its access key needs {FILL_GAP}: use that of the root user",
-            exits.FORBIDDEN,
-        )
-    return imported
-
-
-async def _find_import(
-    source: MigrationSource, target: RemoteS3, buckets: Sequence[str]
-) -> ImportedVolume | None:
-    async with aclosing(source), aclosing(target):
-        try:
-            headers, body = await target.call(RemoteRequest("GET", query={IMPORT_QUERY: ""}))
-        except RemoteError as error:
-            if error.is_transient:
-                raise
-            return None
-        if headers.get("content-type") != "application/json":  # other nodes list their buckets
-            return None
-        imported = msgspec.json.decode(body, type=ImportedVolume)
-        if not await source.is_minio(buckets):
-            return None
-        source_id = await source.deployment_id()
-    if imported.deployment_id and not source_id and isinstance(source, ServerSource):
-        # An ordinary migration would undo changes, and a catch-up would leave out most objects of another MinIO.
-        raise ConfigError(_UNKNOWN_SOURCE)
-    # A source without an id is taken for the same MinIO, because a catch-up undoes nothing.
-    if not (imported.deployment_id and source_id):
-        return imported
-    return imported if source_id in {imported.deployment_id, imported.later_deployment_id} else None
-
-
-def run_catch_up(
-    run: Migration,
-    imported: ImportedVolume,
-    other_homes: Sequence[Path],
-    buckets: Sequence[str],
-    minio: MinioImport | None,
-    *,
-    as_json: bool,
-) -> NoReturn:
-    """Like `run_migration`, for a target that has imported the source.
-
-    What is added is noted in the home directories of the target. If none is at the path that the target reports, as
-    happens outside its container, they are looked for at `other_homes`.
-    """
-    if run.deletes:
-        fail(
-            "TARGET has imported this MinIO in place, so --delete would remove all that clients have written since",
-            exits.USAGE,
-        )
-    if minio is not None and not imported.accepted_gaps:
-        fail(
-            "TARGET has imported the identities of this MinIO, so --iam-export would bring back what has been removed "
-            "since. Run the command without it, and repeat MinIO's changes with `mc admin`",
-            exits.USAGE,
-        )
-    run.report.add(Finding(is_loss=False, reason=_ONLY_ADDS, subject="identities and settings"))
-    try:
-        homes = [home for home in map(Path, imported.homes) if home.is_dir()]
-        if not homes:
-            homes = [home for home in other_homes if home.is_dir()]
-        with open_catch_up(imported, homes, is_dry_run=run.is_dry_run) as catch_up:
-            run_migration(attrs.evolve(run, catch_up=catch_up), buckets, minio, as_json=as_json)
-    except* OSError as errors:
-        fail(
-            f"what is added cannot be noted in each volume of TARGET: {errors.exceptions[0]}. {_RESUME}",
-            exits.FAILED,
-        )
 
 
 def run_migration(
@@ -214,7 +119,7 @@ async def migrate_store(
         except RemoteError as error:
             return Interruption(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
         run = attrs.evolve(run, is_from_minio=is_from_minio)
-        if is_from_minio and run.catch_up is None:
+        if is_from_minio:
             report_unlike_minio(run)
         if minio is not None:  # first, because the policies of buckets may name users
             try:
@@ -236,7 +141,7 @@ async def migrate_store(
                 interruption = Interruption(f"{problem}. {_RESUME}", exits.UNREACHABLE)
             nursery.cancel_scope.cancel()
         # The quotas come last, as a bucket may exceed its own.
-        if minio is not None and interruption is None and run.catch_up is None:
+        if minio is not None and interruption is None:
             await import_quotas(run, names, minio.state)
     return interruption
 

@@ -34,10 +34,6 @@ _CUSTOMER_KEY = (
 )
 
 
-class _ServerInfo(msgspec.Struct, frozen=True):
-    deployment_id: str = msgspec.field(name="deploymentID", default="")
-
-
 class ServerSource(MigrationSource):
     """Any S3 server."""
 
@@ -59,19 +55,6 @@ class ServerSource(MigrationSource):
     async def is_minio(self, buckets: Sequence[str], /) -> bool:
         """Judges by the responses."""
         return await is_minio(self._server, buckets)
-
-    async def deployment_id(self) -> str:
-        """Asks MinIO's admin API, which only an administrator may do."""
-        request = RemoteRequest("GET", "minio", "admin/v3/info", is_admin_call=True)
-        try:
-            _, body = await with_retries(partial(self._server.call, request))
-            return msgspec.json.decode(body, type=_ServerInfo).deployment_id
-        except msgspec.MsgspecError:
-            return ""
-        except RemoteError as error:
-            if error.is_transient:
-                raise
-            return ""
 
     async def has_order_keys(self, bucket: str, /) -> bool:
         """Judges by whether the server takes imports."""

@@ -89,25 +89,6 @@ async def prepare_bucket(bucket: BucketMigration) -> None:
     bucket.has_order_keys = bucket.is_versioned and await run.source.has_order_keys(name)
 
 
-async def examine_bucket(bucket: BucketMigration) -> bool:
-    """Like `prepare_bucket`, but changes nothing. Returns False if the target lacks the bucket. Raises RemoteError."""
-    run = bucket.run
-    name = bucket.name
-    try:
-        headers, _ = await with_retries(partial(run.target.call, RemoteRequest("HEAD", name)))
-    except RemoteError as error:
-        if error.status != 404:
-            raise
-        return False
-    status = await _versioning(ServerSource(run.target), name)
-    lock = await run.source.setting(name, "object-lock")
-    bucket.is_versioned = bool(status)
-    bucket.is_suspended = status == "Suspended"
-    bucket.takes_ids = takes_ids(headers)
-    bucket.has_lock = lock is not None and lock.get("ObjectLockEnabled") == "Enabled"
-    return True
-
-
 async def _prepare_versioning(bucket: BucketMigration, status: str, wanted: str) -> None:
     run = bucket.run
     name = bucket.name

@@ -63,10 +63,6 @@ class MigrationSource(abc.ABC):
         """Returns whether the store is MinIO, given some of its buckets."""
 
     @abc.abstractmethod
-    async def deployment_id(self) -> str:
-        """Returns the id of a MinIO, or "" if it does not tell it."""
-
-    @abc.abstractmethod
     async def has_order_keys(self, bucket: str, /) -> bool:
         """Returns whether the version ids are those of storectl."""
 

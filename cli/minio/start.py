@@ -69,8 +69,6 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
         os.environ.setdefault("STORECTL_DRIVE_MIN_FREE_MIB", str(_IMPORTED_RESERVE_MIB))
         if may_have_files(volumes) or are_given_up():
             launch = _add_import(launch, server, volumes)
-        else:
-            launch = _add_ended_import(launch, volumes)
     start_node(
         None,
         {},
@@ -97,16 +95,6 @@ def _add_import(launch: Launch, server: MinioServer, volumes: Sequence[Path]) ->
     )
     extensions = {**launch.extensions, "minio-import": volume_import.extension}
     return attrs.evolve(launch, volume_import=volume_import, extensions=extensions)
-
-
-def _add_ended_import(launch: Launch, volumes: Sequence[Path]) -> Launch:
-    """Returns a launch that still describes a finished import to `storectl migrate`, if there was one."""
-    from cli.minio.volume_import.description import describe_ended_import  # noqa: PLC0415 - other nodes need not load it
-
-    extension = describe_ended_import(volumes)
-    if extension is None:
-        return launch
-    return attrs.evolve(launch, extensions={**launch.extensions, "minio-import": extension})
 
 
 def _plan(provision: Provision, state: Path) -> list[PlanStep]:

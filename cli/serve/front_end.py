@@ -18,6 +18,7 @@ from cli.serve.runtime import (
 from cli.serve.shared_state import SharedState
 from cluster.base.supervision import keep_running
 from cluster.node.coordinator import Coordinator
+from cluster.objects.import_state import read_imported_buckets
 from cluster.state.config import Config
 from ext.api import Extension
 from ext.identity.authenticator import Authenticator
@@ -196,6 +197,7 @@ def _make_context(
         key_encryption_keys=core.key_encryption_keys,
         find_id=core.directory.find_id,
         find_registered=core.registries.find_settings,
+        find_imported_buckets=partial(read_imported_buckets, core.registers),
         shares=shares,
     )
 

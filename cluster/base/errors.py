@@ -147,7 +147,7 @@ class PreconditionError(ClusterError):
 
 
 class GapKeptError(PreconditionError):
-    """An import may not take the place of a gap. The message is a sentence that a client may see."""
+    """A version from another store has the id of a gap, which nothing replaces."""
 
 
 class QuotaExceededError(ClusterError):

@@ -162,7 +162,6 @@ async def complete_upload(
         expect=(UploadOpen(upload_id=upload), *expect, *limit),
         bodies=bodies,
         announce=context.announce(bucket, key, cause),
-        fill_gap=summary.fill_gap,
     )
     try:
         # The parts count already, so the quotas are checked only for what the version adds to its upload.

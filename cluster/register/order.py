@@ -4,8 +4,6 @@ Versions are sorted by their order keys, with which the ids of named versions be
 all that the record knows, which is normally its packed ballot. A version from another cluster brings its key with it,
 and is inserted wherever that key belongs. An order key is only ever compared with other order keys, so a cluster with a
 wrong clock cannot move the ballots of another.
-
-A *gap* is a version that only holds the place of one that an import could not read. A later import may replace it.
 """
 
 import msgspec
@@ -18,7 +16,6 @@ from cluster.register.records import KeyState, Move, Version
 from cluster.register.spill import (
     find_by_foreign_id,
     find_by_order,
-    may_change,
     spill_late_version,
     spill_when_long,
 )
@@ -39,7 +36,6 @@ class Insertion(msgspec.Struct, frozen=True, kw_only=True):
         revives: It is inserted even if the record remembers its deletion.
         searched: The value of `Spilled.changed` at which the spill registers were found not to have the version.
         joins: The spill register whose versions must be spilled again together with this one, if any.
-        gap: The gap whose place it takes, as the caller has seen it. No other version is ever replaced.
     """
 
     order: bytes
@@ -48,7 +44,6 @@ class Insertion(msgspec.Struct, frozen=True, kw_only=True):
     revives: bool = False
     searched: Ballot = BALLOT_ZERO
     joins: RowKey = RowKey(b"")
-    gap: Version | None = None
 
 
 class NoteDeletion(msgspec.Struct, frozen=True, kw_only=True):
@@ -63,14 +58,8 @@ def may_insert(insertion: Insertion, base: KeyState) -> bool:
     If it cannot, the caller must look at the key's versions, including those in spill registers, and describe what it
     has seen in a new Insertion.
     """
-    present = find_inserted(insertion, base)
-    if present is not None:
-        # A gap is replaced in one step, and only while it is as the caller has seen it, so that no lock is lost.
-        return present == insertion.gap and may_change(present.version_ballot, base)
-    if was_deleted(insertion, base):
+    if find_inserted(insertion, base) is not None or was_deleted(insertion, base):
         return False
-    if insertion.gap is not None and not insertion.joins:
-        return False  # the caller has seen the gap in this record, which no longer has it
     spilled = base.spilled
     if spilled is None:
         return True
@@ -82,13 +71,7 @@ def may_insert(insertion: Insertion, base: KeyState) -> bool:
 
 
 def find_inserted(insertion: Insertion, state: KeyState) -> Version | None:
-    """Returns the version of a register that is the same as the one to insert, or is the gap for it, if there is one.
-
-    A version is recognized by its order key or its foreign id. A null version without an order key matches only a gap.
-    """
-    if insertion.is_null and not insertion.order:
-        gaps = (version for version in state.versions if version.is_gap)
-        return next((gap for gap in gaps if gap.version_id is None), None)
+    """Returns the version of a register that has the order key or the foreign id of an insertion, if there is one."""
     return find_by_order(state, insertion.order) or find_by_foreign_id(state, insertion.foreign_id)
 
 
@@ -134,16 +117,13 @@ def add_version(version: Version, base: KeyState, insertion: Insertion | None) -
     """Returns the state with a result of `place_version` added, and starts a spill if it has become too long.
 
     A local write goes first, and replaces the null version if it is one itself. An inserted version is sorted in by its
-    order key, and replaces only a gap with that key.
+    order key, and replaces nothing.
     """
     ballot = version.version_ballot
     if insertion is None:
         remaining = remove_version(base, version.version_id, ballot)
         return spill_when_long(replace(remaining, versions=(version, *remaining.versions)), ballot)
-    others = (
-        other for other in base.versions if not (other.is_gap and other.order == version.order)
-    )
-    versions = sorted((*others, version), key=lambda other: other.order, reverse=True)
+    versions = sorted((*base.versions, version), key=lambda other: other.order, reverse=True)
     state = spill_late_version(replace(base, versions=tuple(versions)), ballot, insertion.joins)
     return spill_when_long(state, ballot)
 

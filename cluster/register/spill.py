@@ -100,7 +100,7 @@ def _move_versions(step: MoveVersions, base: KeyState, ballot: Ballot) -> KeySta
     """Applies a step of a move to the key's record. Returns None if another node has already taken that step."""
     if base.spilled is None or base.spilled.changed != step.since:
         return None
-    # A late version that has the order key of a spilled gap takes its place.
+    # Version 2.0.0rc1 could begin a move in which a late version takes the place of a spilled gap.
     own_orders = {version.order for version in base.versions}
     brought = [
         version for version in step.brings if not (version.is_gap and version.order in own_orders)

@@ -36,6 +36,8 @@ CALLER_ACCOUNT = "x-amz-storectl-caller-account"  # there too, unless the reques
 # "keep" or "drop", there and in CreateBucket (ADR 97). A server that always keeps them ignores it.
 SLASHES_HEADER = "x-storectl-leading-slashes"
 REPLICA_ATTRIBUTES = "storectl-replica"  # the sub-resource of PutReplicaAttributes
+IMPORT_STATUS = "storectl-import"  # the sub-resource of GetImportStatus; its value names a bucket
+NOTHING_IMPORTED = "NoSuchConfiguration"  # its error code unless the store has imported MinIO
 # AWS uses these actions for the same purposes.
 MAY_IMPORT = "s3:ReplicateObject"
 MAY_IMPORT_MARKER = "s3:ReplicateDelete"
@@ -60,6 +62,12 @@ class ChangeTimes(msgspec.Struct, frozen=True, array_like=True):
     tags_ms: int = 0
     retention_ms: int = 0
     hold_ms: int = 0
+
+
+class ImportStatus(msgspec.Struct, frozen=True):
+    """The answer to GetImportStatus of a store that has imported MinIO's volumes in place."""
+
+    is_bucket_imported: bool  # also if the bucket has been deleted since
 
 
 def takes_ids(headers: Mapping[str, str]) -> bool:

@@ -47,7 +47,6 @@ from s3.objects.metadata import (
     encode,
     encryption_headers,
 )
-from s3.ops.gaps import gap_filler
 from s3.ops.multipart import upload_id, upload_meta
 from s3.ops.new_objects import CREATES, check_importable, with_default_retention
 from s3.ops.objects import MAX_PARTS, expiry_headers
@@ -209,7 +208,6 @@ class _Assembly:
             etag=self.codec.for_store(self.request.key, etag),
             attributes=encode(meta),
             imported=None if self.origin is None else self.origin.imported,
-            fill_gap=gap_filler(self.request, self.origin),
         )
 
 

@@ -45,7 +45,6 @@ from s3.objects.metadata import (
     with_checksum,
 )
 from s3.objects.restores import restore_headers
-from s3.ops.gaps import gap_filler
 from s3.ops.new_objects import (
     check_importable,
     in_bucket,
@@ -124,10 +123,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         verified = body.verify(size)
         stored = with_checksum(meta, verified.checksum)
         etag = imported_etag or verified.md5.hex()
-        fill_gap = gap_filler(request, origin)
-        return BodySummary(
-            etag=etag, attributes=encode(stored), imported=imported, fill_gap=fill_gap
-        )
+        return BodySummary(etag=etag, attributes=encode(stored), imported=imported)
 
     cause = CauseName.POST if request.head.method == "POST" else CauseName.PUT
     put = PutRequest(

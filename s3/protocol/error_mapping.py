@@ -98,7 +98,11 @@ def _translate(error: ClusterError, about: Subject) -> S3Error:
 
 def _precondition_error(error: PreconditionError, about: Subject) -> S3Error:
     if isinstance(error, GapKeptError):
-        return S3Error("AccessDenied", str(error))
+        return S3Error(
+            "AccessDenied",
+            "This id is that of a version which the import from MinIO could not read, and which cannot be replaced. "
+            "Upload the data as a new version.",
+        )
     if error.absent:
         return S3Error("NoSuchKey", Key=about.key)
     return S3Error("PreconditionFailed", Condition=about.condition)

@@ -36,7 +36,7 @@ def read_key(data):
     """Takes an xl.meta, and repairs its checksum. Whatever is accepted must yield a valid request."""
     with tempfile.TemporaryDirectory() as directory:
         _write(Path(directory, "plain/key/xl.meta"), with_checksum(data))
-        found = ErasureVolume("", [ErasureSet(1, {Path(directory): 0})]).find("plain", "key")
+        found = ErasureVolume([ErasureSet(1, {Path(directory): 0})]).find("plain", "key")
         for one in (one for one in found.versions if not one.is_marker):
             headers = import_headers(one, one.content.attributes) | {"host": "a"}
             encoded = [(name, value.encode("latin-1")) for name, value in headers.items()]

@@ -40,8 +40,7 @@ def import_server() -> Iterator[str]:
         ):
             if not module.name.startswith(_OPTIONAL + _LOCAL):
                 yield importlib.import_module(module.name).__name__
-    for name in "record_file", "state":
-        yield importlib.import_module(f"cli.minio.volume_import.{name}").__name__
+    yield importlib.import_module("cli.minio.volume_import.record_file").__name__
 
 
 class Description:

@@ -3,36 +3,27 @@
 import contextlib
 import os
 import re
-import subprocess
 
 import pytest
 
 from cli import exits
 from cluster.layout.levels import SUPPORTED_LEVEL
-from tests.support.checkout import ROOT
 from tests.support.e2e.cluster import Place, free_port, is_ready, running_cluster
 from tests.support.e2e.commands import json_output
 from tests.support.e2e.identical_nodes import SECRET, share
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.tier.processes import ask, run
 from tests.support.upgrade.frozen_stores import unpack_frozen_store
+from tests.support.upgrade.release import check_out_release
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
-RELEASE = "352f161f"  # the commit of 1.3.0
 
 
 @pytest.fixture
 def release(tmp_path_factory):
     """A checkout of the previous release."""
-    archive = subprocess.run(
-        ["git", "archive", RELEASE], cwd=ROOT, capture_output=True, check=False
-    )
-    if archive.returncode:
-        pytest.skip("this checkout lacks the history of the repository")
-    directory = tmp_path_factory.mktemp("release")
-    subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
-    return directory
+    return check_out_release(tmp_path_factory.mktemp("release"))
 
 
 def install(cluster, ledger, node, source=None):

@@ -5,7 +5,6 @@ gate        gives a key its record when a request first touches it, through `key
 sweep       does so for all other keys
 reading     serves the data of these records from MinIO's files
 removal/    moves that data to the drives, and removes the files
-description tells `storectl migrate` what was imported, and when
-background  runs the sweep and the removal, whose progress `state` stores
+background  runs the sweep and the removal, whose progress cluster.objects.import_state stores
 service     connects all this to a node
 """

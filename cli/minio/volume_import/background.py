@@ -11,7 +11,6 @@ from cli.migrate.report import FindingGroup, MigrationReport
 from cli.minio.volume_import import events
 from cli.minio.volume_import.activity import read_activity, require_unused
 from cli.minio.volume_import.changes import count_external
-from cli.minio.volume_import.description import store_description
 from cli.minio.volume_import.originals import VolumeLoss
 from cli.minio.volume_import.removal import unlinking
 from cli.minio.volume_import.removal.api import MinioImportStatus, RemovalSurvey
@@ -19,11 +18,11 @@ from cli.minio.volume_import.removal.move import copy_data, move_data
 from cli.minio.volume_import.removal.space import MoveSpace
 from cli.minio.volume_import.removal.survey import explain_refused_removal, survey_removal
 from cli.minio.volume_import.run import ImportRun
-from cli.minio.volume_import.state import ImportPhase
 from cli.minio.volume_import.sweep import sweep_keys
 from cli.output.text import format_size, plural
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.requesters import BACKGROUND, on_behalf_of
+from cluster.objects.import_state import ImportPhase
 
 _RETRY_SECONDS = 5.0
 _RETRY_FACTOR = 10  # of the time that a move has taken before it stalled
@@ -105,7 +104,6 @@ class BackgroundImport:
         refusal = await explain_refused_removal(run, self._space)
         if refusal and run.state.phase < ImportPhase.MOVING:
             raise ConfigError(refusal)
-        await store_description(run.node.core, run.originals)
         await run.save(
             phase=ImportPhase.MOVING,
             activity=activity,
@@ -147,9 +145,8 @@ class BackgroundImport:
             warnings.append(f"the import from MinIO has stalled, and keeps trying: {run.problem}")
         if state.gaps:
             warnings.append(
-                f"{plural(state.gaps, 'version')} of MinIO's could not be imported, and a GET of one fails unless it "
-                f"has been migrated or replaced since: see {run.originals.paths[0] / events.REPORT_FILE}. "
-                f"With --dry-run, {_REMOVAL} lists those that are left"
+                f"{plural(state.gaps, 'version')} of MinIO's could not be imported, and a GET of one fails: see "
+                f"{run.originals.paths[0] / events.REPORT_FILE}. With --dry-run, {_REMOVAL} lists them, too"
             )
         if state.is_copied:
             return warnings
@@ -167,12 +164,12 @@ class BackgroundImport:
         if not self._activity <= state.activity:
             # Once the move has begun, a start no longer checks the volumes.
             is_moving = state.phase >= ImportPhase.MOVING
-            remedy = (
-                "run `storectl migrate` from these volumes" if is_moving else "restart this node"
-            )
+            remedy = "stop it, and restart this node"
+            if is_moving:
+                remedy = "copy that with an S3 client, and stop it"
             warnings.append(
                 "MinIO seems to have been started on these volumes. What it deletes or replaces is lost here, too, and "
-                f"what it stores may not be served: stop it, and {remedy}"
+                f"what it stores may not be served: {remedy}"
             )
         return warnings
 
@@ -181,6 +178,7 @@ class BackgroundImport:
         run = self._run
         originals = run.originals
         await run.publish_stage()
+        await run.publish_record()
         match run.state.phase:
             case ImportPhase.SWEEPING:
                 await sweep_keys(run)

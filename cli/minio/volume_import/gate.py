@@ -9,11 +9,11 @@ from cli.minio.volume_import.keys import BucketImport
 from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.pages import AFTER_KEYS, PageImport, end_of_page
 from cli.minio.volume_import.reading import OriginalData
-from cli.minio.volume_import.state import import_document
 from cluster.base.cache import MIB, SizedCache
 from cluster.base.errors import StaleBucketError, UnavailableError
 from cluster.objects.context import StoreContext
 from cluster.objects.import_source import ListedPage, PageQuery
+from cluster.objects.import_state import import_document
 from cluster.objects.model import Bucket
 
 _MAX_TRIES = 16  # retries are needed if clients delete the keys that were imported for a page

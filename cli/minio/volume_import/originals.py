@@ -8,7 +8,6 @@ from typing import NamedTuple, TypeVar
 import trio
 
 from cli.minio.volume_import.records import limit_history
-from cli.minio.volume_import.state import WalkPosition
 from cli.minio.volume_reader.base import Volume, VolumeKey
 from cli.minio.volume_reader.buckets import VolumeBucket, read_volume_bucket
 from cli.minio.volume_reader.erasure_mode import ErasureVolume
@@ -17,6 +16,7 @@ from cli.minio.volume_reader.gaps import GapError, may_pass
 from cli.minio.volume_reader.opening import open_volume
 from cluster.base.errors import ConfigError, NotImportedError, UnavailableError
 from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.objects.import_state import WalkPosition
 from ext.minio.launch.volumes import has_minio_files
 
 _T = TypeVar("_T")
@@ -54,7 +54,7 @@ class Originals:
         except ConfigError as error:
             if not self._may_be_lost:
                 raise UnavailableError(str(error)) from error
-            return ErasureVolume("", [])
+            return ErasureVolume([])
 
     def find_late_drives(self) -> list[Path]:
         """Returns MinIO's drives that have appeared since the volumes were opened. It blocks."""

@@ -29,8 +29,8 @@ from cluster.register.records import Version
 
 MINIO_BLOCK_BYTES = 1 << 20
 STRANDED = (
-    "MinIO's files no longer have this version. If MinIO has replaced it, run `storectl migrate` to get the new one. "
-    "Otherwise restore the files from a backup, or delete the version."
+    "MinIO's files no longer have this version. If MinIO has replaced it, copy the new one from MinIO with an S3 "
+    "client. Otherwise restore the files from a backup, or delete the version."
 )
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from cli.minio.volume_import.state import ImportPhase, ImportState
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.layout.document import Layout
+from cluster.objects.import_state import ImportPhase, ImportState
 from cluster.state.directory import HIDDEN_HOME
 from cluster.state.durable_files import write_private
 

@@ -5,7 +5,6 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from cli.migrate.plan import UNREADABLE_ETAG
 from cli.minio.volume_reader.base import VolumeKey
 from cli.minio.volume_reader.gaps import GAP_TOO_LARGE
 from cli.minio.volume_reader.versions import UnreadableVersion, VolumeVersion
@@ -21,6 +20,7 @@ from s3.objects.metadata import DEFAULT_CONTENT_TYPE, STANDARD, STORAGE_CLASSES,
 from s3.protocol.checksums import ALGORITHMS, COMPOSITE, FULL_OBJECT
 from s3.protocol.messages import decode_header
 
+_GAP_ETAG = "unreadable"
 _PLAIN_FILE_ETAG = "0" * 32 + "-1"  # for a file that was put into a bucket by hand
 _USER_PREFIX = "x-amz-meta-"
 # What a version and a part take in a register, once the data has been moved.
@@ -90,7 +90,7 @@ def _make_version(original: ListedVersion, order: bytes, ballot: Ballot) -> Vers
         return replace(
             version,
             size=original.size or 1,  # a client might not even ask for the data of an empty object
-            etag=UNREADABLE_ETAG,
+            etag=_GAP_ETAG,
             attributes=_encode_attributes(original.attributes),
             external=External(gap=original.reason),
         )

@@ -13,14 +13,14 @@ from cli.minio.volume_import.events import IMPORT_GAPS, IMPORTED_KEYS
 from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.reading import OriginalData
 from cli.minio.volume_import.record_file import ImportRecord, spread_import_record
-from cli.minio.volume_import.state import ImportState, WalkPosition, import_document
 from cli.minio.volume_reader.base import VolumeKey
 from cluster.admin.unreadable import name_absent_drives
-from cluster.base.errors import NotFoundError
+from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.base.supervision import Emit
 from cluster.drives.shared_space import divide_shared_space
 from cluster.engine.local.space.free_space import FreeSpace
 from cluster.node.running import Node
+from cluster.objects.import_state import ImportPhase, ImportState, WalkPosition, import_document
 from cluster.objects.model import Bucket
 from cluster.topology.changes.positions import next_epoch
 
@@ -91,6 +91,25 @@ class ImportRun:
         if self.node.layout.import_stage != self.state.stage:
             change = partial(next_epoch, import_stage=self.state.stage)
             await self.node.core.agreement.propose(self.node.registers, change)
+
+    async def publish_record(self) -> None:
+        """Stores the document for an import of version 1.2, so that every node can tell `storectl migrate` of it."""
+        if self.record is None or not self.record.fingerprint:
+            return
+        document = import_document(self.node.registers)
+        stored = await document.read()
+        if stored.phase is not ImportPhase.UNBEGUN:
+            return
+        names: list[str] = []
+        with suppress(
+            UnavailableError
+        ):  # the store does not depend on the files, which may be gone
+            volume = await self.originals.run(lambda: self.originals.volume)
+            names = await self.originals.run(volume.bucket_names)
+        # The ids of the buckets matter only during a sweep.
+        buckets = dict.fromkeys(names, b"")
+        ended = ImportState(phase=ImportPhase.ENDED, buckets=buckets, is_copied=True)
+        await document.update(lambda _: ended)
 
     async def walk(self, start: WalkPosition | None = None) -> AsyncIterator[list[VolumeKey]]:
         """Yields all keys in batches, as background work: it can be paused, and takes half the time of a busy node."""

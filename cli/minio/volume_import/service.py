@@ -6,10 +6,8 @@ from pathlib import Path
 
 import trio
 
-from cli.migrate.catch_up import ImportedVolume
 from cli.minio.volume_import.activity import are_given_up, require_stopped
 from cli.minio.volume_import.background import BackgroundImport
-from cli.minio.volume_import.description import describe_import, describing_operation
 from cli.minio.volume_import.gate import connect_store
 from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.removal import api
@@ -17,7 +15,6 @@ from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.start.held_requests import HeldRequests
 from cli.minio.volume_import.start.opening import open_import
 from cli.minio.volume_import.start.preparation import Preparation
-from cli.minio.volume_import.state import ImportPhase
 from cli.serve.launch import Planner
 from cluster.admin.service import AdminContext, AdminOperation, AdminService
 from cluster.base.errors import UnavailableError
@@ -25,6 +22,7 @@ from cluster.base.supervision import keep_all_running
 from cluster.engine.local.space.free_space import FreeSpace
 from cluster.node.coordinator import Coordinator
 from cluster.node.running import RETRY_SECONDS
+from cluster.objects.import_state import ImportPhase
 from cluster.state.config import Config
 from ext.api import Extension
 from ext.site import S3PortSite
@@ -44,9 +42,7 @@ class MinioVolumeImport:
         self._planners = planners
         self._originals = Originals(volumes, may_be_lost=are_given_up())
         self._background: BackgroundImport | None = None
-        self._core: Coordinator | None = None
         self.extension = Extension(
-            s3_operations=[describing_operation(self._describe)],
             process_task=self._connect_process,
             admin_operations=[
                 AdminOperation(api.GetMinioImport, self._get_status),
@@ -57,7 +53,6 @@ class MinioVolumeImport:
 
     def connect(self, core: Coordinator) -> None:
         """Lets the object store of this process import keys and read data from the volumes."""
-        self._core = core
         connect_store(core.store.context, self._originals)
 
     def hold(self, service: Handler, domains: Sequence[str], is_open: trio.Event) -> Handler:
@@ -116,11 +111,6 @@ class MinioVolumeImport:
 
     async def _remove(self, _context: AdminContext, request: api.RemoveMinioFiles) -> None:
         await self._require_background().begin_removal(request.survey)
-
-    async def _describe(self, now_ms: int) -> ImportedVolume | None:
-        if self._core is None:
-            raise UnavailableError(_STARTING)
-        return await describe_import(self._core, self._originals, now_ms)
 
     def _require_background(self) -> BackgroundImport:
         if self._background is None:

@@ -17,10 +17,10 @@ from cli.minio.volume_import.events import (
 from cli.minio.volume_import.keys import BucketImport
 from cli.minio.volume_import.originals import position_behind
 from cli.minio.volume_import.run import ImportRun
-from cli.minio.volume_import.state import ImportPhase, WalkPosition
 from cli.minio.volume_reader.base import VolumeKey
 from cli.minio.volume_reader.fingerprint import extend_fingerprint
 from cli.minio.volume_reader.versions import VolumeVersion
+from cluster.objects.import_state import ImportPhase, WalkPosition
 from cluster.objects.spill.registers import finish_move
 
 

@@ -79,7 +79,6 @@ class ErasureSet:
 class Volume(abc.ABC):
     """The drives of one MinIO deployment. All methods block, and no file stays open between them."""
 
-    deployment_id: str
     sets: Sequence[ErasureSet]
 
     @property

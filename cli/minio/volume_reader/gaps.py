@@ -5,10 +5,14 @@ from contextlib import contextmanager
 
 import msgspec
 
-THROUGH_MINIO = "To copy it, start MinIO on the volume, and run `storectl migrate` with its URL."
+_FROM_MINIO = (
+    "Then run `storectl migrate` with its URL or, if the store has imported the volume in place, use an S3 "
+    "client."
+)
+THROUGH_MINIO = f"To copy it, start MinIO on the volume. {_FROM_MINIO}"
 GAP_ENCRYPTED = (
     "MinIO has encrypted this version, and storectl does not decrypt it, even with MINIO_KMS_SECRET_KEY. To copy it, "
-    "start MinIO on the volume with its key, and run `storectl migrate` with its URL."
+    f"start MinIO on the volume with its key. {_FROM_MINIO}"
 )
 GAP_CUSTOMER_KEY = (
     "This version is encrypted with a client's key (SSE-C). Start MinIO on the volume, and copy it with a program "

@@ -28,7 +28,7 @@ _MAX_BYTES = 256 << 20  # of all entries
 _LEFT_OUT = (
     "All users, groups, keys and policies are left out, because one of their files cannot be read, and it may hold a "
     "Deny. Start MinIO on the volume, run `mc admin cluster iam export`, and give the result to `storectl migrate "
-    "--iam-export`."
+    "--iam-export`, for a store that has not imported the volume in place. In one that has, create them again."
 )
 _NOT_JSON = "The file is malformed, or encrypted, as it is if MinIO has a KMS."
 _OBJECT = msgspec.json.Decoder(dict[str, Any])

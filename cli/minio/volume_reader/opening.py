@@ -60,7 +60,7 @@ def open_volume(paths: Sequence[Path]) -> Volume:
                 "the drives belong to several MinIO deployments: name those of only one"
             )
     if first.format == "fs":
-        return FileVolume(first.id, [ErasureSet(1, dict.fromkeys(formats, 0))])
+        return FileVolume([ErasureSet(1, dict.fromkeys(formats, 0))])
     return _open_erasure_volume(formats, problems)
 
 
@@ -85,7 +85,7 @@ def _open_erasure_volume(formats: Mapping[Path, _Format], problems: Sequence[str
     if len(drives) < len(formats):
         raise ConfigError("two of the directories are copies of one drive: name only one of them")
     pools = sorted({drive_format.xl.sets for drive_format in formats.values()})
-    volume = ErasureVolume(first.id, [_set_of(ids, drives) for pool in pools for ids in pool])
+    volume = ErasureVolume([_set_of(ids, drives) for pool in pools for ids in pool])
     for erasure_set in volume.sets:
         # The missing drives alone may then have a version, which nobody would notice.
         if erasure_set.may_have(()):

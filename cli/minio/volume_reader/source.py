@@ -51,10 +51,6 @@ class VolumeSource(MigrationSource):
         """Returns True."""
         return True
 
-    async def deployment_id(self) -> str:
-        """Returns the id in the format of the drives."""
-        return self._volume.deployment_id
-
     async def has_order_keys(self, _bucket: str, /) -> bool:
         """Returns False."""
         return False

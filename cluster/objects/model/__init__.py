@@ -21,7 +21,6 @@ from cluster.objects.model.reads import NULL_VERSION, Object, Reader
 from cluster.objects.model.writes import (
     BodySummary,
     Digest,
-    FillGap,
     Imported,
     PartChoice,
     PutRequest,
@@ -75,7 +74,6 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "ETagIn",
     "ETagNotIn",
     "Entry",
-    "FillGap",
     "HeadIs",
     "HeadIsNot",
     "Imported",

@@ -59,17 +59,12 @@ class Imported(msgspec.Struct, frozen=True, array_like=True):
         return bool(self.order) or self.is_appended
 
 
-# Given the attributes of a gap and those of the version that takes its place, returns the attributes to store.
-FillGap = Callable[[bytes, bytes], bytes]
-
-
 class BodySummary(msgspec.Struct, frozen=True, kw_only=True):
     """The ETag and attributes that the S3 layer assigns to a body after it has hashed and verified the last byte."""
 
     etag: str  # the ETag, without quotes
     attributes: bytes
     imported: Imported | None = None
-    fill_gap: FillGap | None = None  # None if the version may not take the place of a gap
 
 
 # Computes the BodySummary of a multipart object from the upload and its ordered parts, or raises to reject them.

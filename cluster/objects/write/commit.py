@@ -6,10 +6,9 @@ from functools import partial
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import Revise
 from cluster.metadata.register_client import RegisterClient, RegisterRef
-from cluster.objects.model import FillGap
-from cluster.objects.write.imported import commit_imported, redirect_to_gap
+from cluster.objects.write.imported import commit_imported
 from cluster.register.changes import Announcement
-from cluster.register.mutations import CompleteUpload, Precondition, PutVersion, requires_object
+from cluster.register.mutations import CompleteUpload, Precondition, PutVersion
 from cluster.register.order import place_version
 from cluster.register.proposer import Committed
 from cluster.register.records import BodyId, Version
@@ -25,7 +24,6 @@ async def commit_version(
     early: EarlyPrepare | None = None,
     revise: Revise | None = None,
     announce: Announcement | None = None,
-    fill_gap: FillGap | None = None,
 ) -> Committed:
     """Commits a mutation that adds a version. Raises the errors of RegisterClient.commit and `commit_imported`.
 
@@ -41,11 +39,7 @@ async def commit_version(
         early: A PREPARE that was sent in advance, and saves the commit its first round.
         revise: Adapts the mutation if the layout changes during the commit.
         announce: Puts the write into the change feed.
-        fill_gap: Concerns only imported versions. See `commit_imported` and `redirect_to_gap`.
     """
-    may_replace_gap = fill_gap is not None and not mutation.named and requires_object(expect)
-    if may_replace_gap:
-        mutation = await redirect_to_gap(registers, ref, mutation)
     if mutation.insertion is None:
         return await registers.commit(
             ref,
@@ -57,9 +51,7 @@ async def commit_version(
             announce=announce,
         )
     commit = partial(registers.commit, expect=expect, bodies=bodies, announce=announce)
-    return await commit_imported(
-        registers, ref, mutation, commit, early=early, revise=revise, fill_gap=fill_gap
-    )
+    return await commit_imported(registers, ref, mutation, commit, early=early, revise=revise)
 
 
 def committed_version(done: Committed, mutation: PutVersion | CompleteUpload) -> Version:

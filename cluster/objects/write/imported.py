@@ -15,7 +15,7 @@ from cluster.base.errors import GapKeptError, MovedError, ReplicaDeletedError, U
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import Revise
 from cluster.metadata.register_client import RegisterClient, RegisterRef
-from cluster.objects.model import FillGap, Imported
+from cluster.objects.model import Imported
 from cluster.objects.spill.registers import find_foreign, find_spill, finish_move
 from cluster.register.mutations import (
     CompleteUpload,
@@ -51,21 +51,6 @@ def insertion_of(imported: Imported | None) -> Insertion | None:
     )
 
 
-async def redirect_to_gap(
-    registers: RegisterClient, ref: RegisterRef, mutation: PutVersion | CompleteUpload
-) -> PutVersion | CompleteUpload:
-    """Turns the replacement of a null version into an insertion if that is the gap for the imported version.
-
-    Without versioning, a request cannot name the gap, and a replacement would undo the changes to its tags and its ACL.
-    """
-    reading = await registers.read(ref)
-    insertion = Insertion(order=b"", is_null=True, revives=True)
-    gap = find_inserted(insertion, reading.state)
-    if gap is None or not _has_same_second(gap, mutation.version):
-        return mutation
-    return replace(mutation, insertion=insertion)
-
-
 async def commit_imported(
     registers: RegisterClient,
     ref: RegisterRef,
@@ -74,19 +59,17 @@ async def commit_imported(
     *,
     early: EarlyPrepare | None,
     revise: Revise | None,
-    fill_gap: FillGap | None,
 ) -> Committed:
     """Commits a mutation that has an insertion. `commit` is RegisterClient.commit, with the options of the write.
 
     The register takes the version only if its record proves that the key lacks it, and refuses it with MovedError
     otherwise. In that case all registers of the key are searched, and the next attempt states what the search found.
 
-    If the key already has the version, the result describes it, and reports no write. If the key has a gap for it, the
-    version takes the place of the gap, with the attributes that `fill_gap` returns.
+    If the key already has the version, the result describes it, and reports no write.
 
     Raises:
         ReplicaDeletedError: The version was deleted here, and must stay deleted.
-        GapKeptError: There is a gap, but no `fill_gap`, or the version has another time than the gap.
+        GapKeptError: The key has a gap with the id of the version.
     """
     wanted = mutation.insertion
     assert wanted is not None
@@ -113,9 +96,7 @@ async def commit_imported(
                 raise ReplicaDeletedError
             proposal = replace(mutation, insertion=insertion)
         elif existing.is_gap:
-            version = _fill(existing, mutation.version, fill_gap)
-            insertion = await _aim_at_gap(registers, ref, state, existing)
-            proposal = replace(mutation, version=version, insertion=insertion)
+            raise GapKeptError
         else:
             return _already_stored(existing, holder)
     raise UnavailableError("the versions of the key move faster than one can be inserted")
@@ -164,42 +145,3 @@ async def _search_spills(
     if must_join(replace(version, version_id=insertion.order), spill_state):
         insertion = replace(insertion, joins=spill_ref.row)
     return insertion, spill_state
-
-
-def _fill(gap: Version, version: Version, fill_gap: FillGap | None) -> Version:
-    """Returns the version that replaces a gap. Raises GapKeptError unless both have the same time, in seconds."""
-    if fill_gap is None:
-        raise GapKeptError(
-            "This version is a gap of the import from MinIO. Only an administrator can fill it, with its data."
-        )
-    if not _has_same_second(gap, version):
-        raise GapKeptError("This version is a gap of the import from MinIO, and has another time.")
-    attributes = fill_gap(gap.attributes, version.attributes)
-    return replace(version, attributes=attributes, mtime_ms=gap.mtime_ms, is_replica=False)
-
-
-def _has_same_second(gap: Version, version: Version) -> bool:
-    return version.mtime_ms // 1000 == gap.mtime_ms // 1000
-
-
-async def _aim_at_gap(
-    registers: RegisterClient, ref: RegisterRef, state: KeyState, gap: Version
-) -> Insertion:
-    """Returns the insertion that gives a version the id and the position of a gap. `state` is the key's record."""
-    insertion = Insertion(
-        order=gap.order,
-        foreign_id=gap.foreign_id,
-        is_null=gap.version_id is None,
-        revives=True,
-        gap=gap,
-    )
-    if state.spilled is None or not is_spilled(gap.version_id, state):
-        return insertion
-    spill = await find_spill(registers, ref, gap.order)
-    # Without `joins`, the insertion is refused, and the caller searches again.
-    if spill is None:
-        return insertion
-    spill_ref, spill_state = spill
-    if gap not in spill_state.versions:
-        return insertion
-    return replace(insertion, searched=state.spilled.changed, joins=spill_ref.row)

@@ -271,7 +271,6 @@ class _Put:
                     early=early,
                     revise=revise,
                     announce=None if is_part else context.announce(bucket, key, request.cause),
-                    fill_gap=received.summary.fill_gap,
                 )
                 return watch.note(done)
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cli.migrate.plan import UNREADABLE_ETAG, plan_catch_up, plan_key
+from cli.migrate.plan import plan_key
 from ext.remotes.listing import ListedVersion
 
 
@@ -55,29 +55,3 @@ def test_a_run_continues_exactly_where_another_has_stopped(words, copied):
     plan = plan_key(source, target, is_versioned=True)
     assert plan.present == list(zip(source, target, strict=False))
     assert (plan.missing, plan.overtaken, plan.surplus) == (source[copied:], [], [])
-
-
-@pytest.mark.parametrize(
-    ("source", "target", "added", "new", "left_out"),
-    [
-        ("a1 b6", "a1", "", "b6", ""),
-        ("a1 -2 b6 -7", "", "", "b6 -7", "a1 -2"),  # the old ones were deleted from the target
-        ("a1 b6 c7", "a1 x8", "b6", "c7", "b6"),  # b6 was deleted after an earlier run
-        ("a1 b6", "a1 b6", "", "", ""),
-        ("a99", "", "", "", "a99"),  # from a clock that was ahead
-    ],
-)
-def test_a_catch_up_adds_only_what_the_target_has_never_had(source, target, added, new, left_out):
-    plan = plan_catch_up(
-        versions(source), versions(target), range(5000, 10_000), versions(added).__contains__
-    )
-    assert (plan.new, plan.left_out, plan.fillings) == (versions(new), versions(left_out), [])
-
-
-def test_a_catch_up_fills_a_gap_only_with_its_own_version():
-    original, successor = (replace(version, version_id="null") for version in versions("a1 b6"))
-    gap = replace(original, etag=UNREADABLE_ETAG)
-    assert plan_catch_up([original], [gap], range(5000, 9000), lambda _: False).fillings == [
-        original
-    ]
-    assert plan_catch_up([successor], [gap], range(5000, 9000), lambda _: False).new == [successor]

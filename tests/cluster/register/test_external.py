@@ -35,13 +35,11 @@ def test_the_mutations_apply_once_and_in_time(mutation, base, ballot, expected):
     assert apply_mutation(mutation, base, ballot) == expected
 
 
-def test_an_insertion_takes_the_place_only_of_the_gap_that_its_caller_has_seen():
+def test_an_insertion_never_takes_the_place_of_a_gap():
     gap = replace(EXTERNAL, external=External(gap="It is compressed."))
-    insertion = Insertion(order=gap.order, is_null=True)
-    assert check_not_moved(PutVersion(version=MOVED, insertion=insertion), KeyState((gap,)))
-    put = PutVersion(version=MOVED, insertion=replace(insertion, gap=gap))
-    for versions in (), (EXTERNAL,), (replace(gap, attributes=b"a legal hold"),):
-        assert check_not_moved(put, KeyState(versions)) is not None
-    assert check_not_moved(put, KeyState((gap,))) is None
-    (filled,) = apply_mutation(put, KeyState((gap,)), NOW).versions
-    assert (filled.version_id, filled.order, filled.body) == (None, EXTERNAL.order, BODY)
+    with_its_order = PutVersion(version=MOVED, insertion=Insertion(order=gap.order, is_null=True))
+    assert check_not_moved(with_its_order, KeyState((gap,))) is not None
+    appended = PutVersion(version=MOVED, insertion=Insertion(order=b"", is_null=True))
+    assert check_not_moved(appended, KeyState((gap,))) is None
+    added, kept = apply_mutation(appended, KeyState((gap,)), NOW).versions
+    assert (added.version_id, kept) == (NOW.pack(), gap)

@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import signal
-from contextlib import closing
 
 import httpx2
 import pytest
@@ -15,14 +14,14 @@ from cli.minio.volume_reader.opening import open_volume
 from cli.s3_client import S3Refusal, send_s3
 from cli.serve.directories import launch_in
 from cluster.base.errors import ConfigError
-from s3.objects.imports import IMPORTED_TIME
 from tests.support.e2e.moves import mounted
-from tests.support.migrate.stores import connect, migrate
+from tests.support.migrate.stores import migrate
 from tests.support.minio.importing import (
     ImportingServer,
     advised_variable,
     clone_key,
     date_last_use,
+    refused_migration,
     server_on,
     server_on_plain_files,
 )
@@ -134,11 +133,10 @@ def test_a_copy_that_version_1_2_has_made_is_kept_only_if_it_is_complete(tmp_pat
     fingerprint = fingerprint_volume(open_volume(server.drives), MigrationReport())
     record = {"cluster": cluster, "fingerprint": fingerprint, "is_complete": is_complete}
     (tmp_path / "data/.storectl/import.json").write_text(json.dumps(record))
-    with server.serving():
+    with server.serving("MinioFilesRemain"):
         assert server.ask("GET", "/plain/SHA1")[0] == (404 if is_complete else 200)
         if is_complete:
-            migrate(as_source(server.drives), server)
-            assert server.ask("GET", "/plain/SHA1")[0] == 404
+            assert "the bucket plain" in refused_migration(as_source(server.drives), server)
             flip_byte(next(tmp_path.glob("data/plain/described/*/part.1")), 1000)
             # The copy is verified by its ETag instead.
             assert "Missing in the store: 1 version" in server.remove_minio("--dry-run").stdout
@@ -276,26 +274,6 @@ def test_a_store_that_an_older_version_has_formed_does_not_hide_the_imported_one
         (home / "storectl-drive").mkdir(parents=True)
     with pytest.raises(ConfigError, match="two stores"):
         launch_in([str(tmp_path)], imports=True)
-
-
-def test_a_gap_in_a_bucket_without_versioning_keeps_its_tags_when_it_is_filled(tmp_path):
-    server = server_on("gaps", tmp_path)
-    where = {"Bucket": "gaps", "Key": "compressed.txt"}
-    tags = [{"Key": "public", "Value": "no"}]
-    with server.serving(STORECTL_IMPORT_ACCEPTED_GAPS="99"), closing(connect(server)) as s3:
-        s3.put_object_tagging(**where, Tagging={"TagSet": tags})
-        gap = s3.list_objects_v2(Bucket="gaps")["Contents"][0]
-        headers = {
-            IMPORTED_TIME: gap["LastModified"].isoformat(),
-            "if-match": gap["ETag"],
-            "x-amz-tagging": "public=yes",
-        }
-        for status in 200, 412:
-            assert server.ask("PUT", "/gaps/compressed.txt", b"filled", "", headers)[0] == status
-        assert server.ask("GET", "/gaps/compressed.txt") == (200, b"filled")
-        assert s3.get_object_tagging(**where)["TagSet"] == tags
-        versions = s3.list_object_versions(Bucket="gaps", Prefix="compressed.txt")["Versions"]
-        assert [version["VersionId"] for version in versions] == ["null"]
 
 
 @pytest.mark.long

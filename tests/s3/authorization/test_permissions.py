@@ -29,6 +29,7 @@ SIZE = ((b"x-amz-object-attributes", b"ObjectSize"),)
 IMPORTED = ((b"x-amz-storectl-last-modified", b"2020-01-01T00:00:00Z"),)
 IF_MATCH = ((b"if-match", b'"0"'),)
 OLD_SOURCE = ((b"x-amz-copy-source", b"/source/some%2Fkey?versionId=null"),)
+IMPORT_STATUS = ("GET", "/?storectl-import=bucket")
 # A request, and the permissions that it needs: "Action" is on the key where there is one, else on the bucket.
 ROUTES = {
     ("PUT", "/bucket"): ["CreateBucket"],
@@ -191,7 +192,7 @@ async def ask(route, identity_grants):
 
 async def test_the_matrix_has_every_route():
     reached = set()
-    for route in ROUTES:
+    for route in (*ROUTES, IMPORT_STATUS):
         reached |= set((await ask(route, EVERYTHING))[1])
     assert reached | WITHOUT == set(client.BY_NAME)
 
@@ -212,7 +213,13 @@ async def test_a_route_requires_its_actions_and_nothing_else(route, needs):
             assert b"<Code>AccessDenied<" in answer.body or route[0] == "HEAD"
 
 
-@pytest.mark.parametrize("route", [*ROUTES, ("GET", "/")], ids=str)
+@pytest.mark.parametrize(("action", "status"), [("ReplicateObject", 200), ("PutObject", 403)])
+async def test_whoever_may_import_into_some_bucket_may_ask_what_was_imported(action, status):
+    allowed = statement("Allow", action, "arn:aws:s3:::other/prefix/*")
+    assert (await ask(IMPORT_STATUS, grants(allowed)))[0].status == status
+
+
+@pytest.mark.parametrize("route", [*ROUTES, IMPORT_STATUS, ("GET", "/")], ids=str)
 async def test_without_policies_nothing_is_disclosed_or_changed(route):
     method, target, *more = route
     objects = FakeObjects()

@@ -24,7 +24,7 @@ from tests.support.e2e.gateways import start_gateways
 from tests.support.waiting import block_until
 
 Running: TypeAlias = subprocess.Popen | ForkedProcess
-_UNFORKED = (sys.executable, "-m", "cli.main")
+UNFORKED = (sys.executable, "-m", "cli.main")
 READY_SECONDS = 120.0  # the machine may be very busy
 # The machine's own disk may be nearly full; a test that wants a full drive mounts one.
 NO_RESERVE = {"STORECTL_DRIVE_MIN_FREE_MIB": "0", "STORECTL_DRIVE_MIN_FREE_RATIO": "0"}
@@ -192,7 +192,7 @@ class NodeProcess:
         if self.source is None:
             return run_forked(command, os.environ, timeout)
         return subprocess.run(
-            [*_UNFORKED, *command],
+            [*UNFORKED, *command],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -206,7 +206,7 @@ class NodeProcess:
             return ForkedProcess(command, environment, self.log, self.log)
         with self.log.open("ab") as log:
             return subprocess.Popen(
-                [*self.wrapper, *_UNFORKED, *command],
+                [*self.wrapper, *UNFORKED, *command],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

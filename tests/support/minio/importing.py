@@ -5,16 +5,19 @@ import json
 import os
 import re
 import signal
+import subprocess
 import time
 from pathlib import Path
 
 import attrs
 import httpx2
 
+from cli import exits
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import free_port
 from tests.support.e2e.forking import ForkedProcess, run_forked
-from tests.support.e2e.node import NO_RESERVE
+from tests.support.e2e.node import NO_RESERVE, UNFORKED
+from tests.support.migrate.stores import migration, run_to_end
 from tests.support.minio.volumes import ROOT_USER, file_states, unpack_sample, write_file_mode
 from tests.support.waiting import block_until
 
@@ -28,6 +31,7 @@ class ImportingServer:
     secret_key: str = "the-root-password"
     endpoint: str = attrs.field(factory=lambda: f"http://127.0.0.1:{free_port()}")
     admin_url: str = attrs.field(factory=lambda: f"http://127.0.0.1:{free_port()}")
+    source: Path | None = None  # a checkout whose storectl serves instead of this one's
 
     @property
     def log(self):
@@ -50,14 +54,22 @@ class ImportingServer:
     def started(self, **variables):
         """Yields the process at once, and kills it in the end."""
         self.log.write_text("")
-        environment = self.environment | variables
-        process = ForkedProcess(("server", *map(str, self.drives)), environment, self.log, self.log)
+        process = self._start(self.environment | variables)
         try:
             yield process
         finally:
             if process.poll() is None:
                 process.kill()
                 process.wait()
+
+    def _start(self, environment):
+        command = ("server", *map(str, self.drives))
+        if self.source is None:
+            return ForkedProcess(command, environment, self.log, self.log)
+        with self.log.open("ab") as log:
+            return subprocess.Popen(
+                [*UNFORKED, *command], stdout=log, stderr=log, env=environment, cwd=self.source
+            )
 
     @contextlib.contextmanager
     def serving(self, until=" listening ", **variables):
@@ -150,6 +162,13 @@ def date_last_use(server, seconds_from_now):
 
 def advised_variable(log):
     return dict(re.findall(r"set (STORECTL_\w+)=(\w+)", log))
+
+
+def refused_migration(source, target, *arguments):
+    """Returns the message of a migration that must be refused before it begins."""
+    done = run_to_end(migration(source, target, *arguments))
+    assert (done.returncode, done.stdout) == (exits.CONFIG, ""), done.stdout + done.stderr
+    return done.stderr
 
 
 def clone_key(original, bucket, keys):

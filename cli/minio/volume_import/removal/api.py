@@ -5,8 +5,8 @@ from collections.abc import Sequence
 import msgspec
 
 from cli.migrate.report import FindingGroup
-from cli.minio.volume_import.state import ImportPhase
 from cluster.admin.api.base import AdminRequest, AdminResponse
+from cluster.objects.import_state import ImportPhase
 
 
 class RemovalSurvey(msgspec.Struct):

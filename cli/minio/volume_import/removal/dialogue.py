@@ -13,11 +13,11 @@ from cli.migrate.output import print_findings
 from cli.migrate.report import FindingGroup, MigrationReport
 from cli.minio.volume_import.activity import may_have_files
 from cli.minio.volume_import.removal import api
-from cli.minio.volume_import.state import ImportPhase
 from cli.output.console import paragraph
 from cli.output.text import format_size, plural
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
+from cluster.objects.import_state import ImportPhase
 from ext.minio.launch.volumes import MINIO_DIRECTORY, has_minio_files
 
 _POLL_SECONDS = 0.25

@@ -19,11 +19,11 @@ from cli.minio.volume_import.removal.matching import directory_of
 from cli.minio.volume_import.removal.space import KEYS_AT_ONCE
 from cli.minio.volume_import.removal.stored_key import StoredKey
 from cli.minio.volume_import.run import ImportRun
-from cli.minio.volume_import.state import ImportPhase
 from cli.minio.volume_reader.base import VolumeKey
 from cli.minio.volume_reader.file_mode import FileVolume
 from cluster.base.errors import ClusterError, NotImportedError, StorageFullError, UnavailableError
 from cluster.base.supervision import run_for_each
+from cluster.objects.import_state import ImportPhase
 from cluster.objects.model import Version
 from ext.remotes.listing import ListedVersion
 

@@ -12,11 +12,11 @@ from cli.minio.volume_import.removal.space import MoveSpace
 from cli.minio.volume_import.removal.stored_key import StoredKey
 from cli.minio.volume_import.removal.unlinking import stat_files
 from cli.minio.volume_import.run import ImportRun
-from cli.minio.volume_import.state import ImportPhase
 from cli.minio.volume_reader.base import VolumeKey
 from cli.minio.volume_reader.versions import UnreadableVersion
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.supervision import run_for_each
+from cluster.objects.import_state import ImportPhase
 
 _KEYS_AT_ONCE = 16
 _GONE = (
@@ -25,8 +25,8 @@ _GONE = (
 )
 _UNVERIFIED = (
     "MinIO's file cannot be read here, and the data in the store does not yield the size and the ETag that MinIO has "
-    "recorded. That is normal for an encrypted version. To compare them, start MinIO on a copy of the volume, and run "
-    "`storectl migrate --verify` with its URL."
+    "recorded. That is normal for an encrypted version. To compare them, start MinIO on a copy of the volume, and "
+    "download the version from both."
 )
 
 

@@ -12,13 +12,13 @@ from cli.minio.volume_import.activity import (
     read_activity,
     require_stopped,
 )
-from cli.minio.volume_import.changes import find_changes, note_replaced_keys
+from cli.minio.volume_import.changes import find_changes
 from cli.minio.volume_import.events import MinioImportProgress
 from cli.minio.volume_import.record_file import ImportRecord, lineage_of, read_import_record
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.start.preparation import Preparation
-from cli.minio.volume_import.state import ImportPhase, import_document
 from cluster.base.errors import ConfigError, UnavailableError
+from cluster.objects.import_state import ImportPhase, import_document
 from cluster.state.directory import HIDDEN_HOME
 
 
@@ -91,9 +91,7 @@ async def _check_for_changes(run: ImportRun, activity: frozenset[int], ignored: 
     if changes is None:
         await run.save(activity=activity)
     elif changes.consent == ignored:
-        if changes.consent != LOST_VOLUME:
-            await note_replaced_keys(run)
-        # Files that the store has never imported stay without a fingerprint, so that all of them can be migrated.
+        # Files that the store has never imported stay without a fingerprint, which would record an import.
         fingerprint = changes.fingerprint if run.state.fingerprint else ""
         await run.save(activity=activity, fingerprint=fingerprint, has_ignored_changes=True)
     else:
@@ -118,17 +116,18 @@ def _describe_changes(run: ImportRun, consent: str) -> str:
     loss = ""
     if not state.is_copied:
         loss = " Versions that MinIO has deleted or replaced cannot be read then."
-    addition = "the objects that MinIO has stored since"
+    addition = "Copy what you need of MinIO's newer objects with an S3 client, because the two are not merged."
     if not state.fingerprint:
-        addition += (
-            " the import. If this store has never imported these volumes, it copies everything instead, and MinIO's "
-            "users, policies, settings and newer objects replace those here"
+        source = shlex.quote(",".join(map(str, paths)))
+        addition = (
+            f"If it has never imported MinIO, `storectl migrate {source} URL`, with the URL of this node, then copies "
+            "everything, and MinIO's users, policies, settings and newer objects replace those here. Otherwise copy "
+            "what you need with an S3 client."
         )
-    source = shlex.quote(",".join(map(str, paths)))
     homes = shlex.join(str(path / HIDDEN_HOME) for path in paths)
     return (
         f"MinIO's data in {paths[0]} {what}. To serve this store as it is, set "
-        f"STORECTL_IMPORT_IGNORED_CHANGES={consent}; `storectl migrate {source} URL`, with the URL of this node, then "
-        f"adds {addition}.{loss} To import MinIO's data anew, without what clients have written to storectl and what "
-        f"it has moved, rename {homes} (and the state directory, if you have put it elsewhere) to {HIDDEN_HOME}.old"
+        f"STORECTL_IMPORT_IGNORED_CHANGES={consent}. {addition}{loss} To import MinIO's data anew, without what "
+        f"clients have written to storectl and what it has moved, rename {homes} (and the state directory, if you have "
+        f"put it elsewhere) to {HIDDEN_HOME}.old"
     )

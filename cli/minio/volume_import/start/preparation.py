@@ -23,7 +23,6 @@ from cli.minio.volume_import.events import REPORT_FILE, append_to_report, descri
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.start.sample import sample_keys
 from cli.minio.volume_import.start.socket_client import SocketS3
-from cli.minio.volume_import.state import ImportPhase
 from cli.minio.volume_reader.base import Volume
 from cli.minio.volume_reader.configuration import report_stored_restrictions
 from cli.minio.volume_reader.fingerprint import fingerprint_volume
@@ -37,6 +36,7 @@ from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.private_socket import remove_private_socket
 from cluster.base.supervision import run_for_each
 from cluster.node.running import Node
+from cluster.objects.import_state import ImportPhase
 from cluster.objects.model import NULL_VERSION, Bucket, VersionEntry, VersionPosition
 from cluster.state.directory import HIDDEN_HOME, SOCKET
 from ext.admin_api import admin_socket
@@ -104,10 +104,6 @@ class Preparation:
                 "are unchanged, so it can be started again. To start without what is missing, set "
                 f"STORECTL_IMPORT_ACCEPTED_GAPS={gaps}"
             )
-        # A listing shows whole seconds, by which a later migration tells MinIO's versions from those of our clients.
-        next_second_ms = (checked_ms // 1000 + 1) * 1000
-        wait_ms = max(next_second_ms - node.core.runtime.wall_ms(), 0)
-        await trio.sleep(min(wait_ms, 1000) / 1000)
         await run.save(
             phase=ImportPhase.SWEEPING,
             buckets={bucket.name: bucket.bucket_id for bucket in await node.store.list_buckets()},

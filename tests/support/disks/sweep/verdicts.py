@@ -141,7 +141,7 @@ DEVIATIONS = (
 NOT_SWEPT = {
     "They have no content.": ("lock", "admin.sock", "import", "written-by-root"),
     "They exist only beside the files of an imported MinIO.": (
-        "import.json", "import-report.jsonl", "imported-volume.json", "added-from-minio", "begun-from-minio",
+        "import.json", "import-report.jsonl",
     ),
     "They are another name, or another copy, of a file in the table.": ("meta.db-log", "format.json.1"),
     "The node never reads them.": (

@@ -1,6 +1,10 @@
-"""The progress of an import. It is a register of the store, so no crash or copy leaves it ahead of the records."""
+"""The progress of an import of MinIO's volumes (ADR 117).
+
+It is a register of the store, so no crash or copy leaves it ahead of the records, and every node can read it.
+"""
 
 import enum
+from collections.abc import Collection
 from typing import NamedTuple
 
 import msgspec
@@ -83,3 +87,12 @@ _decoder = msgspec.msgpack.Decoder(ImportState)
 def import_document(registers: RegisterClient) -> Document[ImportState]:
     """Returns the document. Only the storage process writes it."""
     return Document(registers, b"minio-import", _decoder, ImportState())
+
+
+async def read_imported_buckets(registers: RegisterClient) -> Collection[str] | None:
+    """Returns the names of the imported buckets, including deleted ones, or None if the store has not imported MinIO.
+
+    Raises the errors of Document.read.
+    """
+    state = await import_document(registers).read()
+    return state.buckets.keys() if state.phase >= ImportPhase.SWEEPING else None
