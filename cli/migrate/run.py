@@ -42,6 +42,7 @@ class Interruption(NamedTuple):
 
     message: str
     status: int
+    has_begun: bool = False  # then it has something to report, and can be resumed
 
 
 def open_export(path: Path, state: Path | None) -> MinioImport:
@@ -70,9 +71,8 @@ def run_migration(
 ) -> NoReturn:
     """Migrates these buckets, or all if none is named. Then prints the report, and ends the command."""
     interruption = _run_to_end(run, buckets, minio)
-    # Only a migration that has begun can be resumed, and has anything to report.
-    if interruption is not None and not interruption.message.endswith(_RESUME):
-        fail(*interruption)
+    if interruption is not None and not interruption.has_begun:
+        fail(interruption.message, interruption.status)
     is_complete = run.report.is_complete and interruption is None
     if as_json:
         groups = list(run.report.groups.values())
@@ -82,7 +82,7 @@ def run_migration(
         if is_complete and not run.is_dry_run:
             paragraph("Everything was carried over.")
     if interruption is not None:
-        fail(*interruption)
+        fail(interruption.message, interruption.status)
     raise SystemExit(exits.OK if is_complete else exits.FAILED)
 
 
@@ -94,7 +94,9 @@ def _run_to_end(
     try:
         interruption = trio.run(migrate_store, run, buckets, minio)
     except* KeyboardInterrupt:
-        interruption = Interruption(f"the migration was interrupted. {_RESUME}", exits.FAILED)
+        interruption = Interruption(
+            f"the migration was interrupted. {_RESUME}", exits.FAILED, has_begun=True
+        )
     return interruption
 
 
@@ -126,7 +128,7 @@ async def migrate_store(
                 import_identities(run, minio.export, minio.state)
             except OSError as error:
                 problem = describe_silence(minio.state, error)
-                return Interruption(f"{problem}. {_RESUME}", exits.UNREACHABLE)
+                return Interruption(f"{problem}. {_RESUME}", exits.UNREACHABLE, has_begun=True)
         interruption = None
         async with trio.open_nursery() as nursery:
             if shows_progress:
@@ -138,7 +140,9 @@ async def migrate_store(
                     await report_surplus_buckets(run, names)
             except RemoteError as error:
                 problem = str(error).rstrip(".")
-                interruption = Interruption(f"{problem}. {_RESUME}", exits.UNREACHABLE)
+                interruption = Interruption(
+                    f"{problem}. {_RESUME}", exits.UNREACHABLE, has_begun=True
+                )
             nursery.cancel_scope.cancel()
         # The quotas come last, as a bucket may exceed its own.
         if minio is not None and interruption is None:
