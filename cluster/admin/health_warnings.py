@@ -60,7 +60,7 @@ def list_warnings(
         suspicion,
         node.import_status,
         node.describe_outdated_secrets(),
-        *node.describe_import(),
+        *(node.running_import.list_warnings() if node.running_import else ()),
         *core.clock_watch.problems().values(),
         *core.copies.list_warnings(),
         *_warn_of_nodes(core),

@@ -8,6 +8,7 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.layout.levels import FIRST_LEVEL
 from cluster.layout.partitions import DriveRef
 
+# A refused greeting carries only a text, so NOT_A_MEMBER and EXCLUDED are part of the protocol, and must not change.
 # The end of the message with which a node refuses a peer that it does not know.
 NOT_A_MEMBER = "is not in the layout"
 REMOVED = (

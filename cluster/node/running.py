@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Sequence
-from typing import Literal
+from typing import Literal, Protocol
 
 import msgspec
 import trio
@@ -55,6 +55,19 @@ class NodeWaits(msgspec.Struct, frozen=True):
     reason: str
 
 
+class RunningImport(Protocol):
+    """What the status shows of an import of MinIO's volumes."""
+
+    @property
+    def is_unreadable(self) -> bool:
+        """Whether objects need MinIO's files, and too few drives have them."""
+        ...
+
+    def list_warnings(self) -> list[str]:
+        """Returns what the operator should know about the import now."""
+        ...
+
+
 class Node:
     """A running node. Use `open_node` to create it."""
 
@@ -87,10 +100,7 @@ class Node:
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
         self.declarations: dict[str, Literal["pending", "applied", "refused"]] = {}  # by file
         self.import_status = ""  # the step of an import until whose end clients must wait
-        self.describe_import: Callable[[], list[str]] = list  # its other steps, for the status
-        self.is_import_unreadable = (
-            False  # objects need MinIO's files, and too few drives have them
-        )
+        self.running_import: RunningImport | None = None  # once clients are served beside it
         self.rotation = SecretRotation(core, keyring, member, self._update_joining)
         self._emit = emit
         self._has_retired_key = False

@@ -58,6 +58,11 @@ class BackgroundImport:
                 events.MinioImportFinding(is_gap=False, count=1, reason=_UNSWEPT_COPY, examples="")
             )
 
+    @property
+    def is_unreadable(self) -> bool:
+        """See RunningImport."""
+        return self._loss.is_unreadable
+
     async def work(self) -> None:
         """Returns when the import has ended."""
         while not self._has_ended:
@@ -79,7 +84,6 @@ class BackgroundImport:
             self._activity = await trio.to_thread.run_sync(read_activity, run.originals.paths)
             if not run.state.is_copied:
                 self._loss = await run.originals.run(run.originals.describe_loss)
-                run.node.is_import_unreadable = self._loss.is_unreadable
             progress = self._describe_progress()
             if run.state.phase is not ImportPhase.RESTING and progress != logged:
                 logged = progress

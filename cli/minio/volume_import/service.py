@@ -89,7 +89,7 @@ class MinioVolumeImport:
         background = BackgroundImport(run)
         self._background = background
         node.import_status = ""
-        node.describe_import = background.list_warnings
+        node.running_import = background
         task_status.started()
         async with trio.open_nursery() as nursery:
             tasks = {"import from MinIO": background.work, "watch of MinIO": background.watch}

@@ -97,7 +97,10 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
 
 
 def _can_read(node: Node) -> bool:
-    return node.waits is None and not (node.layout.import_stage and node.is_import_unreadable)
+    if node.waits is not None:
+        return False
+    running_import = node.running_import
+    return not (node.layout.import_stage and running_import and running_import.is_unreadable)
 
 
 def _sum_missing_shards(layout: Layout, statuses: Sequence[DriveStatus]) -> int | None:
