@@ -93,7 +93,7 @@ async def give_up_ranges(core: Core, drive: LostRows, *, force: bool) -> None:
         await _end_page(core, drive, lost, force=force)
     # The referrers of deduplicated data keep it from being collected, so a range that may hold some must remain.
     buckets = await core.store.list_buckets()
-    spaces = {space for bucket in buckets for space in find_spaces(bucket).values()}
+    spaces = {space for bucket in buckets for space in find_spaces(bucket)}
     referrer_prefixes = [SpacePart.REFERRERS.bucket(space) for space in spaces]
     expendable = {
         lost.number

@@ -24,7 +24,6 @@ class AbsentDrive:
     cost = math.inf
     layout: LayoutCopy | None = None
     reference_checks = None
-    garbage = None
     outbox = None
     sync_checkpoints = None
     scan_cursors = None

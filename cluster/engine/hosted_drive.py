@@ -5,7 +5,6 @@ from typing import Protocol
 
 from cluster.base.ids import DataId
 from cluster.drives.drive import CommitWatermark, Drive
-from cluster.engine.garbage_limits import LimitedCollector
 from cluster.engine.index.incarnations import Incarnations
 from cluster.engine.rows.layout_copy import LayoutCopy
 from cluster.engine.rows.lost_rows import LostRows
@@ -27,11 +26,6 @@ class HostedDrive(Drive, Protocol):
     @property
     def reference_checks(self) -> ReferenceChecks | None:
         """The drive's reference checks."""
-        ...
-
-    @property
-    def garbage(self) -> LimitedCollector | None:
-        """The drive's garbage collector."""
         ...
 
     @property

@@ -22,7 +22,6 @@ from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.feed.service import ChangeFeed
 from cluster.healing.background_settings import BackgroundControl
-from cluster.healing.gc.quota_limits import QuotaLimits
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.healing.rebalance.progress import MoveRecorder
 from cluster.healing.rebalance.rebalancer import Rebalancer
@@ -372,9 +371,7 @@ class Core(Coordinator):
                 "peers": partial(self.peers.run, self.agreement.wait_changed),
                 "clocks": partial(self.clock_watch.run, self.peers.refresh),
                 "gossip": self.gossip.run,
-                "reference checks": partial(
-                    self.reference_checks.run, QuotaLimits(self.store.context)
-                ),
+                "reference checks": self.reference_checks.run,
                 "healing": self.healing.run,
                 "repair": partial(
                     self.repair.run, self.agreement.wait_changed, self._completion.step

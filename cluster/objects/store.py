@@ -46,7 +46,6 @@ from cluster.objects.model import (
 from cluster.objects.quotas.earlier_parts import count_earlier_parts
 from cluster.objects.quotas.enforcement import Quotas
 from cluster.objects.quotas.ledger import Ledger
-from cluster.objects.quotas.unfinished import UnfinishedUploads
 from cluster.objects.read.get import choose_version, find_object
 from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
@@ -112,7 +111,7 @@ class ObjectStore:
             write_monitor=WriteMonitor(nursery, runtime.emit, settings.lag_seconds),
             full_drives=FullDrives(),
             records=records,
-            quotas=Quotas(registers, UnfinishedUploads(registers, runtime, nursery)),
+            quotas=Quotas(registers),
             stop_notices=StopNotices(),
         )
 

@@ -70,10 +70,6 @@ class ShardRows:
         layout = self._registers.holdings.layout
         return not self._commits.failed and layout is not None and layout.code_change is not None
 
-    def now_ms(self) -> int:
-        """Returns the time of the clock by which garbage becomes due."""
-        return self._registers.clock.now_ms()
-
     async def read(self, work: Callable[[IndexReads], _T]) -> _T:
         """Runs a read on the index. Raises DriveError."""
         return await self._reads.run(work)
@@ -245,7 +241,7 @@ class ShardRows:
             return False
         if not self._no_earlier_garbage.is_known:
             return True
-        return self._first_due_ms <= self.now_ms() + within_ms
+        return self._first_due_ms <= self._registers.clock.now_ms() + within_ms
 
     @property
     def is_searching(self) -> bool:
@@ -274,30 +270,13 @@ class ShardRows:
 
         return await self.scan(read_page)
 
-    async def has_garbage(self, after_ms: int) -> bool:
-        """Returns whether a committed garbage body is due after `after_ms`. Raises DriveError."""
-        return bool(await self.scan(lambda index: index.due_garbage(sys.maxsize, 1, after_ms)))
-
-    async def confirm_garbage(self, due_times: Collection[int]) -> set[DataId]:
-        """Returns the bodies that are still garbage, and due at one of these times. Raises DriveError."""
-
-        def read_bodies(index: IndexReads) -> set[DataId]:
-            pages = (index.due_garbage(due_ms, sys.maxsize, due_ms - 1) for due_ms in due_times)
-            return {body for page in pages for body, _ in page}
-
-        return await self.scan(read_bodies)
-
-    async def find_shards(self, bodies: Sequence[DataId]) -> list[ShardRow]:
-        """Returns the rows of the shards of these bodies. Raises DriveError."""
-        return await self.read(
-            lambda index: [row for body in bodies for row in index.shards_of(body)]
-        )
-
     async def remove_garbage(
         self, bodies: Sequence[DataId], unlink: Callable[[Sequence[ShardKey]], Awaitable[None]]
     ) -> None:
         """Removes bodies that `list_garbage` has returned. It raises as `collect`, which must not run meanwhile."""
-        shards = await self.find_shards(bodies)
+        shards = await self.read(
+            lambda index: [row for body in bodies for row in index.shards_of(body)]
+        )
         if not self._registers.is_gc_paused:
             await self._remove(shards, unlink, bodies)
 

@@ -23,7 +23,6 @@ from cluster.drives.throttle import Priority, Throttle
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.engine.index.rows import CheckKind
 from cluster.healing.due_checks import DueBody, read_due_checks
-from cluster.healing.gc.quota_limits import QuotaLimits
 from cluster.healing.references import decide_bodies
 from cluster.healing.row_repair import for_each
 from cluster.healing.settings import HealingSettings
@@ -55,8 +54,8 @@ class ReferenceCheckWorker:
         self._settings = settings
         self._throttle = throttle
 
-    async def run(self, quota_limits: QuotaLimits) -> None:
-        """Runs until cancelled. Each round makes the due checks, and applies the limits to the garbage of the drives.
+    async def run(self) -> None:
+        """Makes the due checks in rounds, until it is cancelled.
 
         Rounds follow each other about every `reference_seconds`, or as soon as the throttle allows while there is more.
         """
@@ -72,9 +71,8 @@ class ReferenceCheckWorker:
             begun = trio.current_time()
             has_more = await self.check()
             has_more |= await self.release()
-            has_more |= await quota_limits.apply(self._own().values())
             spent = trio.current_time() - begun
-            if not (has_more or quota_limits.has_waiting or self._may_be_due_soon()):
+            if not (has_more or self._may_be_due_soon()):
                 await watch.rest()
 
     def _may_be_due_soon(self) -> bool:

@@ -5,6 +5,5 @@ bucket, so no scan is needed. The quota of a bucket is in its record. Those of a
 account's `ledger`, together with the buckets that count towards them.
 
 A write calls `enforcement.Quotas`, which meters the body while it arrives, and checks the commit against the totals.
-The drives know nothing of uploads that are still running, so processes tell each other about large ones through
-`unfinished`. When a bucket gets a quota, `earlier_parts` counts the parts that it already holds.
+When a bucket gets a quota, `earlier_parts` counts the parts that it already holds.
 """

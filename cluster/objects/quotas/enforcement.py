@@ -1,9 +1,8 @@
 """Enforces the quotas of buckets, accounts and users, without a scan and without an extra write for each PUT.
 
-A process reads the usage from the totals of the drives, and the unfinished uploads of other processes from their
-reports. It relies on both for one second. To this it adds its own writes since then, and what its running requests have
-reserved. Several processes together can therefore exceed a quota by what they write in a second. A process that dies
-takes no counts with it.
+A process reads the usage from the totals of the drives, and relies on it for one second. To this it adds its own writes
+since then, and what its running requests have reserved. It knows nothing of the running uploads of other processes, so
+each process can fill what is left of a quota once. A process that dies takes no counts with it.
 """
 
 import math
@@ -16,30 +15,24 @@ import msgspec
 import trio
 
 from cluster.base.errors import OverloadedError, QuotaExceededError, UnavailableError
-from cluster.base.ids import BucketId, RowKey, UploadId
+from cluster.base.ids import BucketId, UploadId
 from cluster.metadata.document import Document
 from cluster.metadata.register_client import RegisterClient, RegisterRef
-from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.usage import read_usage
 from cluster.objects.model import Bucket, Quota, Source
 from cluster.objects.quotas.ledger import Ledger, check_quota
-from cluster.objects.quotas.unfinished import UnfinishedUpload, UnfinishedUploads
 from cluster.objects.quotas.usage import NO_USAGE, Usage, stored_usage, usage_change
 from cluster.register.counts import add_counts
-from cluster.register.keys import end_of, object_key, system_row
+from cluster.register.keys import object_key
 from cluster.register.mutations import CountPart, Mutation, UploadOpen
 from cluster.register.proposer import Committed
 from cluster.register.records import EMPTY, KeyState
 
 _FRESH_SECONDS = 1.0  # how long a ledger, or a usage, is relied on after it was read
 _IDLE_SECONDS = 10.0  # between two removals of unused entries from memory
-# The unfinished uploads of a process may hold this share of a quota, or so many bytes, before it tells the others.
-_UNREPORTED_SHARE = 1 / 64
-_UNREPORTED_BYTES = 1 << 20
 _RECOUNTS = 8  # of a usage that may include a commit twice, before a write gets SlowDown
 _RECOUNT_SECONDS = 0.05  # before the first of them, and a multiple of that before the others
 _PREFIX = b"usage/"  # of the names of ledgers
-_LEDGERS_AT_A_TIME = 1000
 
 _decoder = msgspec.msgpack.Decoder(Ledger)
 
@@ -80,7 +73,6 @@ class _Tally(_Reading):
     stored: Usage = NO_USAGE  # as read from the drives
     written: Usage = NO_USAGE  # by this process, since that read began
     reserved: Usage = NO_USAGE  # by the running requests of this process
-    arriving_bytes: int = 0  # of the unfinished uploads of other processes
     begun: Usage = NO_USAGE  # the sum of the reservations of all commits that have begun
     ended: Usage = NO_USAGE  # and of those that have ended
     maybe_counted: Usage = (
@@ -117,41 +109,21 @@ class _Reservation:
     limits: list[_Limit] = attrs.field(factory=list)
     held: Usage = NO_USAGE
 
-    @property
-    def unreported_limit(self) -> float:
-        """The bytes of unfinished uploads about which other processes need not know."""
-        sizes = [limit.quota.bytes for limit in self.limits if limit.quota.bytes]
-        return max(_UNREPORTED_BYTES, _UNREPORTED_SHARE * min(sizes, default=math.inf))
-
-    def expire_readings(self) -> None:
-        """Makes the next `refresh` read each usage."""
-        for limit in self.limits:
-            limit.tally.expires = -math.inf
-
     async def refresh(self) -> None:
         """Reads each usage that is out of date. Raises UnavailableError."""
         for limit in self.limits:
             await limit.tally.refresh(limit.read)
 
     def check(self, added: Usage) -> None:
-        """Raises QuotaExceededError if one of the quotas does not allow `added`.
-
-        Raises OverloadedError if only the uploads of other processes are in the way, because these may yet fail.
-        """
+        """Raises QuotaExceededError if one of the quotas does not allow `added`."""
         for limit in self.limits:
             check_quota(limit.kind, limit.name, limit.quota, limit.tally.least_used, added)
-        for limit in self.limits:
-            needed_bytes = limit.tally.least_used.bytes + limit.tally.arriving_bytes + added.bytes
-            if added.bytes > 0 and 0 < limit.quota.bytes < needed_bytes:
-                raise OverloadedError(
-                    f"unfinished uploads hold the rest of the quota of {limit.kind} {limit.name}"
-                )
 
     def grow(self, added: Usage) -> None:
         """Reserves more. If that is not allowed, it releases everything and raises as `check`."""
         try:
             self.check(added)
-        except (QuotaExceededError, OverloadedError):
+        except QuotaExceededError:
             self.release()  # at once, so that competing uploads do not fail, too
             raise
         self.held += added
@@ -186,7 +158,8 @@ class _Reservation:
             if self._surely_fits(added):
                 return
             await trio.sleep(attempt * _RECOUNT_SECONDS)
-            self.expire_readings()
+            for limit in self.limits:
+                limit.tally.expires = -math.inf
             await self.refresh()
         raise OverloadedError("other writes are competing for the rest of a quota")
 
@@ -202,16 +175,6 @@ class _Reservation:
             return False
         return True
 
-    async def confirm(self) -> None:
-        """Checks the reservation against current readings, since its last bytes may have come after a long pause.
-
-        Raises as `refresh` and `check`.
-        """
-        await self.refresh()
-        held = self.held
-        self.release()
-        self.grow(held)
-
     def release(self) -> None:
         """Releases the whole reservation."""
         for limit in self.limits:
@@ -219,15 +182,12 @@ class _Reservation:
         self.held = NO_USAGE
 
 
-@attrs.define
+@attrs.frozen
 class _MeteredSource:
-    """A body whose bytes are reserved as they arrive. A read may be cancelled without losing any."""
+    """A body whose bytes are reserved as they arrive."""
 
     _source: Source
     _reservation: _Reservation
-    _unfinished: UnfinishedUploads
-    _upload: UnfinishedUpload
-    _has_ended: bool = False
 
     @property
     def size_hint(self) -> int | None:
@@ -235,34 +195,19 @@ class _MeteredSource:
         return self._source.size_hint
 
     async def readinto(self, buffer: memoryview) -> int:
-        """See Source. Raises QuotaExceededError, UnavailableError."""
-        if not self._has_ended:
-            await self._synchronize()
-            count = await self._source.readinto(buffer)
-            if count:
-                self._reservation.grow(Usage(count))
-                self._upload.add(count)
-                return count
-            self._has_ended = True
-        # The check precedes the withdrawal, so of two uploads that end together, at least one sees the other.
-        await self._reservation.confirm()
-        await self._unfinished.withdraw(self._upload)
-        return 0
-
-    async def _synchronize(self) -> None:
-        """Tells other processes what has arrived here, and then learns what has arrived there, if either is due."""
-        if await self._unfinished.report_if_due(self._upload, self._reservation.unreported_limit):
-            self._reservation.expire_readings()
-        with suppress(UnavailableError):  # the end of the body checks again
+        """See Source. Raises QuotaExceededError."""
+        with suppress(UnavailableError):  # the commit checks again
             await self._reservation.refresh()
+        count = await self._source.readinto(buffer)
+        self._reservation.grow(Usage(count))
+        return count
 
 
 class Quotas:
     """The quota enforcement of one process. It adds no cost to buckets to which no quota applies."""
 
-    def __init__(self, registers: RegisterClient, unfinished: UnfinishedUploads) -> None:
+    def __init__(self, registers: RegisterClient) -> None:
         self._registers = registers
-        self._unfinished = unfinished
         self._accounts: dict[str, _Account] = {}
         # By bucket, or by account and user.
         self._tallies: dict[BucketId | tuple[str, str | None], _Tally] = {}
@@ -277,8 +222,7 @@ class Quotas:
         """
         async with self._reserve(bucket) as reservation:
             reservation.check(Usage(source.size_hint or 0, objects))
-            with self._unfinished.track(bucket.owner, bucket.bucket_id) as upload:
-                yield _MeteredSource(source, reservation, self._unfinished, upload)
+            yield _MeteredSource(source, reservation)
 
     async def count_part(
         self, bucket: Bucket, ref: RegisterRef, upload: UploadId, added_bytes: int, *, is_new: bool
@@ -327,19 +271,6 @@ class Quotas:
     async def read(self, owner: str) -> Ledger:
         """Reads the ledger of an account. Raises QuorumError."""
         return await self._document(owner).read()
-
-    async def read_all(self) -> dict[str, Ledger]:
-        """Reads the ledgers of all accounts that have ever had a quota, by account. Raises QuorumError."""
-        first = system_row(_PREFIX)
-        ledgers: dict[str, Ledger] = {}
-        cursor: RowKey | None = first
-        while cursor is not None:
-            span = Span(start=cursor, stop=end_of(first), bucket_epoch=0)
-            rows, cursor = await Scanner(self._registers).scan(span, _LEDGERS_AT_A_TIME)
-            for record in rows:
-                owner = record.row.removeprefix(first).decode()
-                ledgers[owner] = await self.read(owner)
-        return ledgers
 
     async def change(self, owner: str, change: Callable[[Ledger], Ledger]) -> Ledger:
         """Updates the ledger of an account, as Document.update does."""
@@ -421,8 +352,6 @@ class Quotas:
         written_before = tally.written
         ended_before = tally.ended
         counts = await read_usage(self._registers, buckets)
-        # An upload is withdrawn before it is committed, so in this order it cannot count twice.
-        tally.arriving_bytes = await self._unfinished.read_others(bucket.owner, set(buckets))
         tally.stored = stored_usage(add_counts(counts))
         # The drives have counted all that was written before the read. They may have missed what ran during it.
         tally.written -= written_before

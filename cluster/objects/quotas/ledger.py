@@ -3,7 +3,6 @@
 The ledger is a system document. This module performs no I/O.
 """
 
-import enum
 from collections.abc import Iterable
 
 import msgspec
@@ -12,14 +11,6 @@ from cluster.base.errors import QuotaExceededError
 from cluster.base.ids import BucketId
 from cluster.objects.model import Bucket, Quota
 from cluster.objects.quotas.usage import Usage
-
-
-class QuotaHolder(enum.Enum):
-    """Who has one of the three quotas that can apply to a bucket."""
-
-    ACCOUNT = enum.auto()
-    USER = enum.auto()  # the one who has created the bucket
-    BUCKET = enum.auto()
 
 
 class LedgerEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -43,15 +34,6 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
             for bucket, entry in self.buckets.items()
             if creator is None or creator == entry.creator
         ]
-
-    def find_byte_limits(self, bucket: Bucket) -> dict[QuotaHolder, int]:
-        """Returns the quotas in bytes that apply to a bucket, the widest holder first."""
-        quotas = {
-            QuotaHolder.ACCOUNT: self.quota,
-            QuotaHolder.USER: self.users.get(bucket.creator),
-            QuotaHolder.BUCKET: bucket.quota,
-        }
-        return {holder: quota.bytes for holder, quota in quotas.items() if quota and quota.bytes}
 
     def counts_for(self, creator: str) -> bool:
         """Returns whether a bucket of this creator counts towards the quota of the account or of that user."""

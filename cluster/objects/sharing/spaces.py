@@ -1,7 +1,6 @@
 """Assigns buckets to the spaces in which they share data, and reads how much the spaces save.
 
-An account has one space. A drive knows only the space of a shared body, and must limit its garbage by the quota of
-whoever wrote it. A user or a bucket with a smaller quota than its account therefore writes to a space of its own.
+An account has one space, to which all of its buckets write.
 """
 
 import hashlib
@@ -13,7 +12,6 @@ from msgspec.structs import replace
 from cluster.metadata.usage import read_usage
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Sharing
-from cluster.objects.quotas.ledger import QuotaHolder
 from cluster.register.shared import SPACE_BYTES, SpacePart
 
 
@@ -29,31 +27,17 @@ class Savings(msgspec.Struct, frozen=True):
         return max(0, self.referenced - self.stored)
 
 
-def find_spaces(bucket: Bucket) -> dict[QuotaHolder, bytes]:
-    """Returns the spaces whose bodies a bucket may refer to. There are none if it has never deduplicated."""
+def find_spaces(bucket: Bucket) -> list[bytes]:
+    """Returns the spaces whose bodies a bucket may refer to. There are none if it has never deduplicated.
+
+    Beside that of the account, these are one for the bucket's creator and one for the bucket itself. Nothing is added
+    to those two any more, but an earlier build has stored the data of users and buckets with a quota there.
+    """
     if bucket.sharing is None:
-        return {}
+        return []
     space = bucket.sharing.space
-    return {
-        QuotaHolder.ACCOUNT: space,
-        QuotaHolder.USER: _derive_space(space, b"user/" + bucket.creator.encode()),
-        QuotaHolder.BUCKET: _derive_space(space, b"bucket/" + bucket.bucket_id),
-    }
-
-
-def _derive_space(space: bytes, name: bytes) -> bytes:
-    return hashlib.sha256(space + name).digest()[:SPACE_BYTES]
-
-
-async def choose_space(context: StoreContext, bucket: Bucket) -> bytes:
-    """Returns the space for the new data of a bucket that deduplicates. Raises UnavailableError."""
-    holder = QuotaHolder.ACCOUNT
-    if bucket.quota is not None:
-        ledger = await context.quotas.find_ledger(bucket.owner)
-        limits = ledger.find_byte_limits(bucket)
-        # The holder of the smallest quota decides. Among equal ones the widest wins, which shares the most.
-        holder = min(limits, key=limits.__getitem__, default=QuotaHolder.ACCOUNT)
-    return find_spaces(bucket)[holder]
+    names = b"user/" + bucket.creator.encode(), b"bucket/" + bucket.bucket_id
+    return [space, *(hashlib.sha256(space + name).digest()[:SPACE_BYTES] for name in names)]
 
 
 async def set_dedup(context: StoreContext, name: str, *, is_on: bool) -> None:
@@ -80,9 +64,8 @@ async def read_savings(context: StoreContext, buckets: Iterable[Bucket]) -> dict
     """Returns the savings in all spaces of these buckets, by the space of their account. Raises QuorumError."""
     accounts: dict[bytes, bytes] = {}  # the space of the account, for each space
     for bucket in buckets:
-        spaces = find_spaces(bucket)
-        for space in spaces.values():
-            accounts[space] = spaces[QuotaHolder.ACCOUNT]
+        if bucket.sharing is not None:
+            accounts |= dict.fromkeys(find_spaces(bucket), bucket.sharing.space)
     # The drives count the referrers and the bodies of a space as if each were a bucket.
     parts = SpacePart.REFERRERS, SpacePart.BODIES
     wanted = [part.bucket(space) for space in accounts for part in parts]

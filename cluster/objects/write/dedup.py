@@ -60,7 +60,7 @@ def can_share(bucket: Bucket, part: Part) -> bool:
     """Returns whether a new version in the bucket may refer to the body of an existing part."""
     if not bucket.deduplicates or part.shared is None:
         return False
-    return space_of(part.shared.row) in find_spaces(bucket).values()
+    return space_of(part.shared.row) in find_spaces(bucket)
 
 
 async def share_part(
@@ -91,7 +91,6 @@ class DeduplicatedBody:
     """
 
     _context: StoreContext
-    _bucket: Bucket
     _space: bytes
     _holder: RegisterRef
     _number: int

@@ -17,7 +17,6 @@ from cluster.metadata.commit import refusal_error
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import BodySummary, Bucket, PutRequest, Source
-from cluster.objects.sharing.spaces import choose_space
 from cluster.objects.spill.registers import start_move
 from cluster.objects.write.commit import commit_version, committed_version
 from cluster.objects.write.dedup import DeduplicatedBody, share_part
@@ -170,8 +169,9 @@ class _Put:
         self.abandon_prepare()
         if is_copy:
             return await share_part(context, bucket, ref, request, number)
-        space = await choose_space(context, bucket)
-        return await DeduplicatedBody(context, bucket, space, ref, number).store(request, head)
+        assert bucket.sharing is not None
+        space = bucket.sharing.space
+        return await DeduplicatedBody(context, space, ref, number).store(request, head)
 
     def _send_prepare(self) -> None:
         """Sends the first round of the commit while the shards are being synced, unless it was sent just before."""

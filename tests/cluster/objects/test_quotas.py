@@ -1,6 +1,7 @@
 """Tests quota limits in isolation, and their enforcement by two nodes over the same drives in virtual time."""
 
 import contextlib
+import hashlib
 import random
 
 import pytest
@@ -9,7 +10,6 @@ from msgspec.structs import replace
 
 from cluster.base.errors import (
     NotFoundError,
-    OverloadedError,
     PreconditionError,
     QuotaExceededError,
 )
@@ -354,35 +354,21 @@ async def put_from(store, bucket, key, source):
 
 
 @with_two_nodes
-async def test_a_withheld_upload_counts_on_other_nodes_until_it_is_committed(one, two):
+async def test_withheld_uploads_fill_a_quota_at_most_once_on_each_node(one, two):
     bucket = await limited(one, Quota(bytes=10 * MIB))
-    source = Withheld(6 * MIB)
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(put_from, one, bucket, b"1", source)
-        await trio.sleep(20)
-        with pytest.raises(OverloadedError, match="unfinished uploads"):
-            await two.put(bucket, b"2", put_request(bytes(6 * MIB)))
-        source.released.set()
-    await trio.sleep(1.1)
-    await two.put(bucket, b"2", put_request(bytes(4 * MIB)))
-
-
-@with_two_nodes
-async def test_uploads_that_begin_together_on_two_nodes_share_one_quota(one, two):
-    bucket = await limited(one, Quota(bytes=10 * MIB))
-    sources = [Withheld(9 * MIB), Withheld(9 * MIB)]
+    sources = [Withheld(9 * MIB) for _ in range(6)]
 
     async def send(store, key, source):
-        with contextlib.suppress(OverloadedError, QuotaExceededError):
+        with contextlib.suppress(QuotaExceededError):
             await put_from(store, bucket, key, source)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(send, one, b"1", sources[0])
-        nursery.start_soon(send, two, b"2", sources[1])
-        await trio.sleep(20)
+        for number, source in enumerate(sources):
+            nursery.start_soon(send, (one, two)[number % 2], b"%d" % number, source)
+            await trio.sleep(2)
         for source in sources:
             source.released.set()
-    assert (await used(one)).bytes <= 10 * MIB
+    assert 9 * MIB <= (await used(one)).bytes <= 2 * 10 * MIB
 
 
 SEEDS = [0, 1, pytest.param(2, marks=pytest.mark.long), pytest.param(3, marks=pytest.mark.long)]
@@ -407,26 +393,21 @@ def test_parallel_uploads_that_fit_are_never_refused(seed):
 
 
 @with_two_nodes
-async def test_an_aborted_upload_stops_counting_on_other_nodes(one, two):
-    bucket = await limited(one, Quota(bytes=10 * MIB))
-    with trio.move_on_after(20):
-        await put_from(one, bucket, b"1", Withheld(9 * MIB))
-    await trio.sleep(1)
-    await two.put(bucket, b"2", put_request(bytes(9 * MIB)))
-
-
-@with_two_nodes
-async def test_a_bucket_with_its_own_quota_shares_its_uploads_only_with_itself(one, two):
+async def test_data_in_the_former_space_of_a_bucket_still_counts_as_shared(one, two):
     await limited(one, Quota(bytes=10 * MIB))
     await one.create_bucket("unlimited", "root", b"")
-    request = replace(put_request(bytes(100_000)), is_shareable=True)
     for name in "b", "unlimited":
         await set_dedup(one.context, name, is_on=True)
-        for key in b"1", b"2":
-            source = Bytes(bytes(100_000))
-            await one.put(await one.get_bucket(name), key, replace(request, source=source))
+    limited_bucket = await one.get_bucket("b")
+    former_space = hashlib.sha256(
+        limited_bucket.sharing.space + b"bucket/" + limited_bucket.bucket_id
+    ).digest()[:8]
+    as_before = replace(limited_bucket, sharing=replace(limited_bucket.sharing, space=former_space))
+    for number, bucket in enumerate([as_before, limited_bucket, await one.get_bucket("unlimited")]):
+        request = replace(put_request(bytes(100_000)), is_shareable=True)
+        await one.put(bucket, b"%d" % number, request)
     [savings] = (await read_savings(two.context, await two.list_buckets())).values()
-    assert (savings.referenced, savings.stored) == (400_000, 200_000)
+    assert (savings.referenced, savings.stored) == (300_000, 200_000)
 
 
 @with_two_nodes

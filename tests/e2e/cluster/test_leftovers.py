@@ -1,4 +1,4 @@
-"""Real nodes keep little more than a quota allows, and a day after any history, only the live data."""
+"""A day after any history, real nodes keep only the live data."""
 
 import http.client
 import itertools
@@ -154,44 +154,3 @@ def test_a_day_after_a_random_history_the_drives_hold_only_the_live_data(tmp_pat
         block_until(lambda: count_garbage() == 0)
         clock.set(0)  # for the signatures of the client
         assert count_objects(nodes[0]) == live
-
-
-def overwrite(client):
-    client.ask("PUT", "/data/key", BODY)
-
-
-def repeat_parts(client):
-    upload = open_upload(client, "/data/key")
-    if upload is not None:
-        for _ in range(3):
-            client.ask("PUT", "/data/key", BODY, f"partNumber=1&uploadId={upload}")
-        client.ask("DELETE", "/data/key", query=f"uploadId={upload}")
-
-
-def replace_bucket(client):
-    for method, path, body in (
-        ("PUT", "/brief", b""),
-        ("PUT", "/brief/key", BODY),
-        ("DELETE", "/brief/key", b""),
-        ("DELETE", "/brief", b""),
-    ):
-        client.ask(method, path, body)
-
-
-@pytest.mark.parametrize("count", [1, 3])
-def test_the_grace_period_does_not_multiply_a_quota(tmp_path, count):
-    quota = 8 * MIB
-    with running_store(tmp_path, count) as nodes, client_of(nodes[0]) as client:
-        assert nodes[0].storectl("account", "quota", "root", "--bytes", str(quota)).returncode == 0
-        assert client.ask("PUT", "/data")[0] == 200
-        for request in 30 * [overwrite] + 10 * [repeat_parts] + 30 * [replace_bucket]:
-            request(client)
-
-        def count_stored_bytes():
-            """Returns the size of the data on the drives, without parity."""
-            return sum(sum(list_shard_sizes(node)) for node in nodes) / (1 if count == 1 else 1.5)
-
-        # The live object, half of the quota for the bucket, and as much for the deleted ones.
-        block_until(lambda: count_stored_bytes() < 2 * MIB + quota, describe=count_stored_bytes)
-        assert count_stored_bytes() > quota / 2
-        assert client.ask("GET", "/data/key")[2] == BODY

@@ -17,8 +17,6 @@ from random import Random
 
 import pytest
 
-from cli.client import send_request
-from cluster.admin.api.buckets import SetBucketQuota
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
 from cluster.engine.index.whole_tables import check_whole
 from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE, JOURNAL_SALT_BYTES
@@ -389,7 +387,6 @@ def test_a_copy_that_outlasts_the_grace_period_has_each_key_or_names_it(
     original_shards = list_shards(node)
     pause, _, resume = (line.split()[1:] for line in PAUSED_BACK_UP.splitlines())
     if is_paused:
-        send_request(node.state, SetBucketQuota("data", bytes=300_000))  # which limits garbage
         run(node, *pause)
     rsync(f"{node.root}/./drive1/{first}")
 
@@ -401,7 +398,7 @@ def test_a_copy_that_outlasts_the_grace_period_has_each_key_or_names_it(
     replace_all()
     if is_paused:
         # No event shows that nothing was collected.
-        time.sleep(2 * DriveSettings().collect_seconds + 1)
+        time.sleep(DriveSettings().collect_seconds + 1)
     else:
         block_until(lambda: original_shards.isdisjoint(list_shards(node)))
     rsync(f"--exclude=/drive1/{first}", f"{node.root}/./")

@@ -2,21 +2,16 @@
 
 import math
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 import trio
 
-from cluster.base.ids import BucketId, DataId, RowKey
-from cluster.drives.drive import DriveError
+from cluster.base.ids import DataId
 from cluster.drives.throttle import Priority, Throttle
-from cluster.engine.garbage_limits import GarbageGroup, GarbageLimit, LimitedGarbage
-from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.space.free_space import FreeSpace
 from cluster.engine.rows.shards import ShardKey, ShardRows
-from cluster.register.keys import bucket_of
-from cluster.register.shared import is_shared
 
 # The polling interval during a change of the code, when the originals of the copies would soon fill a small drive.
 _RECODING_SECONDS = 0.2
@@ -77,8 +72,6 @@ class GarbageCollector:
         self.reads = RecentBodies(_READ_SECONDS)
         self.downloads = RecentBodies(settings.short_grace_ms / 1000)  # see Drive.stat_shard
         self._lock = trio.Lock()  # a shard must not be removed twice
-        self._limited = LimitedGarbage(settings.read_grace_ms)
-        self._limited_until_ms = -1  # the due time up to which `limit_new` has seen the garbage
 
     @property
     def grace_ms(self) -> int:
@@ -86,14 +79,9 @@ class GarbageCollector:
         settings = self._settings
         if self._space.is_short:
             return min(settings.read_grace_ms, settings.short_grace_ms)
-        if self._is_paused_for_copy:
+        if self._throttle.switch.is_paused and self._may_be_copied():
             return settings.read_grace_ms + max(0, self._wall_ms() - self._unpaused_ms)
         return settings.read_grace_ms
-
-    @property
-    def _is_paused_for_copy(self) -> bool:
-        """Whether background work is paused on a drive that an operator may be copying as a backup."""
-        return self._throttle.switch.is_paused and self._may_be_copied()
 
     async def free_space_for(self, size: int, *, in_index: bool) -> None:
         """Removes garbage that nobody reads until a shard of `size` bytes fits. Raises as `run`."""
@@ -121,94 +109,15 @@ class GarbageCollector:
                 ]
                 batch = unread[: self._settings.collect_batch]
                 if batch:
-                    await self._remove_now(batch)
+                    # The lock must be held until the rows are gone, even if the write is cancelled.
+                    with trio.CancelScope(shield=True):
+                        await self._rows.remove_garbage(batch, self._unlink)
                     await self._measure()
                 if batch == unread:  # the rest of this page is being read
                     after_ms = max(groups)
 
     def _is_read(self, bodies: Sequence[DataId]) -> bool:
         return self.reads.has_any(bodies) or self.downloads.has_any(bodies)
-
-    async def _remove_now(self, bodies: Sequence[DataId]) -> None:
-        # The caller's lock must be held until the rows are gone, even if it is cancelled.
-        with trio.CancelScope(shield=True):
-            await self._rows.remove_garbage(bodies, self._unlink)
-
-    # -- the limits of quotas
-
-    async def needs_limits(self) -> bool:
-        """See LimitedCollector."""
-        if not self._rows.may_have_garbage or self._is_paused_for_copy:
-            return False
-        return self._limited.has_excess or await self._rows.has_garbage(self._limited_until_ms)
-
-    def pass_over_new(self, read_at: float) -> None:
-        """Leaves all garbage so far its grace period, because there were no quotas at the Trio time `read_at`."""
-        self._limited = LimitedGarbage(self._settings.read_grace_ms)
-        self._limited_until_ms = self._rows.now_ms() + self._due_within_ms(read_at)
-
-    async def limit_new(
-        self, read_at: float, find_limit: Callable[[BucketId], GarbageLimit | None]
-    ) -> bool:
-        """Counts the new garbage towards its quotas, removes what exceeds them, and returns whether it removed any.
-
-        `find_limit` must know all buckets that existed at the Trio time `read_at`. Garbage that was still young then is
-        left for a later call. Raises DriveError.
-        """
-        self._limited.forget_due(self._rows.now_ms())
-        has_removed = False
-        while True:
-            due_within_ms = self._due_within_ms(read_at)
-            page = await self._rows.list_garbage(due_within_ms, self._limited_until_ms)
-            for group in await self._group_by_key(page):
-                limit = find_limit(group.bucket)
-                if limit is not None:
-                    self._limited.add(group, limit)
-            self._limited_until_ms = max(page, default=self._limited_until_ms)
-            excess = self._limited.take_removable(self._is_read)
-            if excess:
-                await self._remove_excess(excess)
-                has_removed = True
-            if not page:
-                return has_removed
-
-    def _due_within_ms(self, read_at: float) -> int:
-        """Returns the time from now within which all garbage is due that was at least _YOUNG_MS old at `read_at`."""
-        elapsed_ms = int(1000 * (trio.current_time() - read_at))
-        return self._settings.read_grace_ms - _YOUNG_MS - elapsed_ms
-
-    async def _group_by_key(self, page: Mapping[int, Sequence[DataId]]) -> list[GarbageGroup]:
-        """Groups a page of garbage by due time and key, and adds up the sizes of each group's shards on this drive."""
-        due_times = {body: due_ms for due_ms, bodies in page.items() for body in bodies}
-        by_key: dict[tuple[int, RowKey], list[ShardRow]] = {}
-        for shard in await self._rows.find_shards(list(due_times)):
-            by_key.setdefault((due_times[shard.data_id], shard.owner), []).append(shard)
-        return [
-            GarbageGroup(
-                due_ms,
-                bucket_of(owner),
-                [shard.data_id for shard in shards],
-                sum(shard.payload_bytes for shard in shards),
-                is_shared(owner),
-            )
-            for (due_ms, owner), shards in by_key.items()
-        ]
-
-    async def _remove_excess(self, groups: Sequence[GarbageGroup]) -> None:
-        """Removes bodies if they are still garbage. A forced recovery may have revived them since they were listed."""
-        due_times = {body: group.due_ms for group in groups for body in group.bodies}
-        bodies = list(due_times)
-        batch_size = self._settings.collect_batch
-        for start in range(0, len(bodies), batch_size):
-            batch = bodies[start : start + batch_size]
-            async with self._lock:
-                garbage = await self._rows.confirm_garbage({due_times[body] for body in batch})
-                try:
-                    await self._remove_now([body for body in batch if body in garbage])
-                except OSError as error:  # `run` meets it again, and judges the drive
-                    raise DriveError(str(error)) from error
-
-    # -- the end of the grace period
 
     def has_work(self) -> bool:
         """Returns whether `run` may have something to do within `guard_seconds`, even if nothing is committed."""

@@ -84,7 +84,6 @@ class MemoryDrive:
     """See cluster.drives.drive.Drive. `nursery` must outlive the drive."""
 
     inflow = None
-    garbage = None  # quotas do not shorten its grace period
     cost = 0.0
 
     def __init__(
