@@ -166,7 +166,7 @@ async def _try_link(
 
 async def _list_public_buckets(context: AdminContext, _: api.ListPublicBuckets) -> list[str]:
     names = []
-    for bucket in await context.node.store.list_buckets():
+    async for bucket in context.node.store.iterate_buckets():
         await trio.lowlevel.checkpoint()  # parsing a long policy takes milliseconds
         if _is_public(bucket):
             names.append(bucket.name)

@@ -4,7 +4,7 @@ The log, the audit log, the live feed and the metrics all consume that event.
 """
 
 import string
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from urllib.parse import quote
 
@@ -12,6 +12,8 @@ import msgspec
 import trio
 
 from cluster.base.meters import GaugeMeter
+from cluster.objects.model import Bucket
+from s3.buckets.held import HeldBuckets
 from s3.protocol.messages import ReadVersion, RequestHead, Response
 from s3.protocol.router import NOWHERE, QueryString, Route
 from s3.protocol.version_ids import VERSION_ID
@@ -89,6 +91,8 @@ class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     scheme: str = "http"
     user_agent: str | None = None
     traceparent: str | None = None  # the header of W3C Trace Context, not validated
+    # The records that the request has looked up, by name. They can be large, so a consumer must not keep them.
+    buckets: Mapping[str, Bucket] = {}
     details: Callable[[], RequestDetails] = RequestDetails  # computes them when it is called
 
 
@@ -115,8 +119,10 @@ class RequestTrace:
         started: float,
         emit: Callable[[object], None],
         memory: DocumentMemory,
+        buckets: HeldBuckets,
     ) -> None:
         self.memory = memory  # is released when the request ends
+        self.buckets = buckets  # likewise
         self.request_id = request_id
         self.headers = head.headers  # later including those that a presigned URL carries
         self._head = head
@@ -149,6 +155,7 @@ class RequestTrace:
         seconds = trio.current_time() - self._began
         REQUESTS_IN_FLIGHT.add(-1)
         self.memory.release()
+        self.buckets.release()
         first_byte_seconds = self._first_byte_seconds
         if first_byte_seconds is None:
             first_byte_seconds = seconds
@@ -180,6 +187,7 @@ class RequestTrace:
                 scheme=head.scheme,
                 user_agent=head.headers.get(b"user-agent"),
                 traceparent=head.headers.get(b"traceparent"),
+                buckets=self.buckets.by_name,
                 details=self._describe,
             )
         )

@@ -10,8 +10,8 @@ import msgspec
 from cluster.base.cache import MIB, SizedCache
 from cluster.base.clock_trust import ClockVerdict
 from cluster.base.errors import ClusterError
-from cluster.base.fair_budget import MAX_WAIT_SECONDS
-from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.base.fair_budget import MAX_WAIT_SECONDS, holding
+from cluster.base.ids import DEFAULT_ACCOUNT, BucketId
 from cluster.objects.model import Bucket, Object, Objects
 from s3.bodies.decoding import SignedBody
 from s3.dialect import S3Dialect
@@ -20,7 +20,7 @@ from s3.policies.language import NO_GRANTS, Grants
 from s3.policies.principals import role_arn
 from s3.protocol.messages import Headers, RequestBody, RequestHead
 from s3.protocol.router import QueryString, Route
-from s3.shares import DocumentMemory, Shares, holding
+from s3.shares import DocumentMemory, Shares
 from s3.signatures.sigv4 import Verified
 
 _T = TypeVar("_T")
@@ -157,6 +157,13 @@ async def _nothing_imported() -> None:
     return None
 
 
+class FixedSettings(msgspec.Struct, frozen=True, gc=False):
+    """The settings that a bucket gets at its creation, and that never change. See s3.buckets.fixed_settings."""
+
+    owner_id: str
+    location: str
+
+
 @attrs.frozen(kw_only=True)
 class Context:
     """The object store and the settings that all operations share."""
@@ -186,6 +193,9 @@ class Context:
     # For encrypted objects with many parts, where these begin in the plaintext.
     encrypted_offsets: SizedCache[Hashable, Sequence[int]] = attrs.field(
         factory=lambda: SizedCache(4 * MIB)
+    )
+    fixed_settings: SizedCache[BucketId, FixedSettings] = attrs.field(
+        factory=lambda: SizedCache(16 * MIB)
     )
 
     def earliest_now(self) -> float:

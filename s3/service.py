@@ -15,7 +15,7 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError
-from cluster.base.fair_budget import MAX_WAIT_SECONDS
+from cluster.base.fair_budget import MAX_WAIT_SECONDS, holding
 from cluster.base.listening import address_group
 from cluster.base.path_sizes import MAX_CACHED_BUCKET_BYTES
 from cluster.base.requesters import Requester, on_behalf_of
@@ -27,6 +27,7 @@ from s3.authorization.facts import RequestFacts
 from s3.authorization.reauthorization import Identify, ReauthorizedBody, identify_again
 from s3.browsers.cross_origin import CorsHandler
 from s3.browsers.form_upload import read_form_upload
+from s3.buckets.held import HeldBuckets, LargeSettings
 from s3.buckets.lookup import BucketLookup
 from s3.dialect import require_reachable_key
 from s3.encryption.customer_keys import require_https
@@ -70,7 +71,7 @@ from s3.request import (
     Need,
     S3Request,
 )
-from s3.shares import COSTLY_OPERATIONS, DocumentMemory, holding
+from s3.shares import COSTLY_OPERATIONS, DocumentMemory
 from s3.signatures import sigv2, sigv4
 from s3.signatures.presigned import session_token_of, with_headers_of_query
 from s3.signatures.sigv4 import UNSIGNED, UNSIGNED_PAYLOAD, Verified
@@ -152,6 +153,7 @@ class S3Service:
         self._sts = None if sessions is None else TokenService(credentials, sessions, context.now)
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
+        self._large_settings = LargeSettings()
         self._cors = CorsHandler(self._bucket_lookup, context.objects, context.default_cors)
         self._settings = settings
         self._credentials = credentials
@@ -216,7 +218,7 @@ class S3Service:
             with trio.move_on_after(_SECONDS_FOR_CORS, shield=True):
                 response.headers += await self._cors.headers_for(head, trace.route.bucket)
         elif trace.identity is not None:
-            response.headers += self._cors.vary_for(trace.route.bucket)
+            response.headers += self._cors.vary_for(trace.route.bucket, trace.buckets.by_name)
         return response
 
     def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
@@ -231,7 +233,8 @@ class S3Service:
     def _begin(self, head: RequestHead) -> RequestTrace:
         request_id = f"{self._rng.getrandbits(64):016X}"
         memory = DocumentMemory(self._context.shares.documents)
-        return RequestTrace(request_id, head, self._context.now(), self._emit, memory)
+        buckets = HeldBuckets(self._large_settings)
+        return RequestTrace(request_id, head, self._context.now(), self._emit, memory, buckets)
 
     def _finish(self, response: Response, trace: RequestTrace) -> Response:
         """Adds the headers that every response has, and arranges for the event at the end of the response."""
@@ -385,6 +388,7 @@ class S3Service:
             cached = context.objects.cached_bucket(target.bucket)
         with on_behalf_of(_requester_of(identity, head, route)):
             if cached is not None:
+                cached = trace.buckets.hold(cached)
                 return await run_on_cached_bucket(cached, body, new_access, attempt)
             return await attempt(new_access(None), body)
 
@@ -401,7 +405,10 @@ class S3Service:
             received=authenticated.received,
             now=context.now(),
         )
-        return RequestAccess(context, self._bucket_lookup, facts, authenticated.target, cached)
+        held = authenticated.trace.buckets
+        return RequestAccess(
+            context, self._bucket_lookup, facts, authenticated.target, cached, held
+        )
 
     async def _attempt(
         self, authenticated: _AuthenticatedRequest, access: RequestAccess, body: RequestBody

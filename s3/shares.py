@@ -4,16 +4,13 @@ docs/design/shared-resources.md states the resulting guarantees. FairBudget deci
 can have, which is three quarters for one bucket's listings or for one key.
 """
 
-import math
 from collections import defaultdict
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 
 import trio
 
 from cluster.base.capacity import memory_share
 from cluster.base.errors import OverloadedError
-from cluster.base.fair_budget import FairBudget, fixed_budget
+from cluster.base.fair_budget import FairBudget, fixed_budget, holding
 from cluster.base.path_sizes import SMALL_WORK
 from cluster.base.requesters import Requester, current_requester
 
@@ -100,19 +97,6 @@ class DocumentMemory:
 def fit_batch_segments(memory_bytes: int) -> int:
     """Returns how many segments an upload collects before a thread encrypts them, in a process with so much memory."""
     return 4 if memory_bytes >= _FULL_BATCH_BYTES else 2
-
-
-@asynccontextmanager
-async def holding(
-    budget: FairBudget, size: int = 1, *, seconds: float = math.inf
-) -> AsyncIterator[None]:
-    """Holds `size` units for the current requester. Raises OverloadedError if it has waited for `seconds`."""
-    requester = current_requester()
-    await budget.acquire(requester, size, seconds=seconds)
-    try:
-        yield
-    finally:
-        budget.release(requester, size)
 
 
 async def wait_for_turn() -> None:

@@ -6,6 +6,7 @@ are numbers; `tests/s3/test_cache_budgets.py` enforces that.
 
 import functools
 import gc
+import math
 import sys
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
@@ -71,7 +72,7 @@ def memoize(budget: int) -> Callable[[Callable[_P, _V]], Callable[_P, _V]]:
             if result is None:
                 result = function(*args, **kwargs)
                 if result is not None:
-                    cache.put(key, result, _deep_size([key, result], budget))
+                    cache.put(key, result, deep_size((key, result), budget))
             return result
 
         return memoized
@@ -79,8 +80,9 @@ def memoize(budget: int) -> Callable[[Callable[_P, _V]], Callable[_P, _V]]:
     return decorate
 
 
-def _deep_size(objects: list[object], limit: int) -> int:
-    """Estimates the size in bytes of the objects and everything they refer to. It stops counting above `limit`."""
+def deep_size(root: object, limit: float = math.inf) -> int:
+    """Estimates the size in bytes of an object and everything it refers to. It stops counting above `limit`."""
+    objects = [root]
     size = 0
     while objects and size <= limit:
         size += sum(map(sys.getsizeof, objects))

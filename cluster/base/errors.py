@@ -23,7 +23,6 @@ ClusterError
   ReplicaDeletedError     the replica was permanently deleted here
   TooManyUploadsError     the key has reached the limit on open uploads
   TooManyVersionsError    the key has reached the limit on versions
-  CatalogFullError        the buckets and their settings have reached the limit that the node's memory sets
   NotShareableError       a copy cannot refer to the data of its source
   CorruptError            stored bytes fail their checksum and cannot be reconstructed
     NotImportedError      the version has come from MinIO, where its data cannot be read
@@ -171,16 +170,6 @@ class TooManyVersionsError(ClusterError):
     def __init__(self, versions: int) -> None:
         super().__init__(
             f"the object cannot have more than its {versions} versions: delete some first"
-        )
-
-
-class CatalogFullError(ClusterError):
-    """The buckets and their settings would take more than `limit` bytes, which is too much for the node's memory."""
-
-    def __init__(self, limit: int) -> None:
-        super().__init__(
-            f"The buckets and their settings may take {limit >> 20} MiB with this node's memory limit: delete some, "
-            "or give the node more memory"
         )
 
 

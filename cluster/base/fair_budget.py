@@ -10,13 +10,14 @@ from there, and those for one key in it.
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable, Hashable
+from collections.abc import AsyncIterator, Callable, Hashable
+from contextlib import asynccontextmanager
 
 import attrs
 import trio
 
 from cluster.base.errors import OverloadedError
-from cluster.base.requesters import Requester
+from cluster.base.requesters import Requester, current_requester
 
 # A request that has not begun by then is refused, before its client gives up. The AWS SDKs wait for 60 seconds.
 MAX_WAIT_SECONDS = 50.0
@@ -211,3 +212,34 @@ class FairBudget:
 def fixed_budget(limit: int) -> FairBudget:
     """Returns a budget whose limit never changes."""
     return FairBudget(lambda: limit)
+
+
+@asynccontextmanager
+async def holding(
+    budget: FairBudget, size: int = 1, *, seconds: float = math.inf
+) -> AsyncIterator[None]:
+    """Holds `size` units for the current requester. Raises OverloadedError if it has waited for `seconds`."""
+    requester = current_requester()
+    await budget.acquire(requester, size, seconds=seconds)
+    try:
+        yield
+    finally:
+        budget.release(requester, size)
+
+
+class FairLocks:
+    """A lock for each name, at which requesters take turns. It takes memory only while it is in use."""
+
+    def __init__(self) -> None:
+        self._locks: dict[str, FairBudget] = {}
+
+    @asynccontextmanager
+    async def holding(self, name: str) -> AsyncIterator[None]:
+        """Holds the lock of a name for the current requester. It is not a checkpoint if the lock is free."""
+        lock = self._locks.setdefault(name, fixed_budget(1))
+        try:
+            async with holding(lock):
+                yield
+        finally:
+            if not lock.used and not lock.has_waiters:
+                self._locks.pop(name, None)

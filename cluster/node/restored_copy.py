@@ -31,7 +31,7 @@ from cluster.engine.local.index_damage.journal.fallback import FALLBACKS_FILE, r
 from cluster.engine.local.index_damage.journal_tasks import JOURNAL_PENDING
 from cluster.healing.settings import healing_ref
 from cluster.node.core import Core
-from cluster.objects.model import Bucket
+from cluster.objects.model import BucketSummary
 from cluster.register.changes import Cause
 from cluster.register.keys import (
     bucket_of,
@@ -120,7 +120,7 @@ async def wait_for_journal(slots: DriveSlots) -> None:
 
 
 async def _delete_without_data(
-    core: Core, drive: LocalDrive, buckets: Mapping[BucketId, Bucket]
+    core: Core, drive: LocalDrive, buckets: Mapping[BucketId, BucketSummary]
 ) -> tuple[int, bool]:
     """Deletes and reports the versions and parts whose shard files the copy lacks.
 
@@ -138,7 +138,7 @@ async def _delete_without_data(
         with suppress(NotFoundError, PreconditionError):
             if bucket is not None and not is_part(head.row):
                 await core.store.delete(
-                    bucket,
+                    await core.store.get_bucket(bucket.name),
                     object_key(owner_row(head.row)),
                     if_unchanged,
                     version_id=version.version_id or b"",
@@ -170,7 +170,9 @@ async def _delete_without_data(
     return count, has_kept
 
 
-async def _report_kept(core: Core, drive: LocalDrive, buckets: Mapping[BucketId, Bucket]) -> int:
+async def _report_kept(
+    core: Core, drive: LocalDrive, buckets: Mapping[BucketId, BucketSummary]
+) -> int:
     """Reports the versions without data that were not deleted, and returns their number.
 
     This is a scan of its own, because the one that deletes may pass a row several times.
@@ -187,7 +189,7 @@ async def _report_kept(core: Core, drive: LocalDrive, buckets: Mapping[BucketId,
 async def _report(
     core: Core,
     drive: LocalDrive,
-    buckets: Mapping[BucketId, Bucket],
+    buckets: Mapping[BucketId, BucketSummary],
     missing: Sequence[tuple[HeadRow, Version]],
 ) -> int:
     """Appends those of the versions whose buckets exist to the report, and returns their number."""
@@ -203,7 +205,9 @@ async def _report(
     return len(lines)
 
 
-def _format_line(buckets: Mapping[BucketId, Bucket], head: HeadRow, version: Version) -> bytes:
+def _format_line(
+    buckets: Mapping[BucketId, BucketSummary], head: HeadRow, version: Version
+) -> bytes:
     """Returns the line of JSON that stands for a missing version or part in the report."""
     return msgspec.json.encode(
         {
@@ -216,7 +220,7 @@ def _format_line(buckets: Mapping[BucketId, Bucket], head: HeadRow, version: Ver
     )
 
 
-def _report_older(root: Path, buckets: Mapping[BucketId, Bucket]) -> int:
+def _report_older(root: Path, buckets: Mapping[BucketId, BucketSummary]) -> int:
     """Reports the keys that the drive has set back to an older version, and returns their number. Blocking."""
     lines = []
     for fallback in read_fallbacks(root):

@@ -3,7 +3,6 @@
 from functools import partial
 
 from cluster.access.leases import LeaseSettings
-from cluster.base.capacity import working_memory_bytes
 from cluster.drive_lifecycle.start_plan import Plan
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.local.settings import DriveSettings
@@ -20,9 +19,6 @@ from cluster.rpc.node import PeerSettings
 from cluster.state.config import BUFFERS_MIB, Config, expand_directories
 from cluster.state.locations import only_directories
 
-_CATALOG_SHARE = (
-    1 / 8
-)  # of the working memory; the cache of buckets holds that much, up to its full size
 _MIN_SLOW_SECONDS = 30.0
 _MAX_SLOW_SECONDS = 24 * 3600.0  # it must fit into the header of an RPC
 
@@ -43,7 +39,6 @@ def core_settings(
             stage_seconds=slow_seconds,
             buffer_budget=(config.buffer_mib or BUFFERS_MIB) << 20,
             record_cache_bytes=config.row_cache_mib << 20,
-            catalog_bytes=working_memory_bytes() * _CATALOG_SHARE,
         ),
         access=LeaseSettings(outage=config.outage_seconds),
         healing=HealingSettings(

@@ -1,6 +1,5 @@
 """Settings of the object store: its memory budgets, and how long a request waits for drives and clients."""
 
-import math
 from typing import Literal
 
 import attrs
@@ -18,7 +17,6 @@ class ObjectSettings:
         ack: See AckPolicy.
         buffer_budget: The size of the buffer pool in bytes.
         record_cache_bytes: The size of the record cache.
-        catalog_bytes: The most that the records of all buckets may take together.
         queue_chunks: How many chunks of one body may be queued for one drive.
         lag_seconds: How long a drive must be far slower than the others before PUTs leave it out.
         stage_seconds: How long a transfer of shards may make no progress before it is given up.
@@ -31,7 +29,6 @@ class ObjectSettings:
     ack: AckPolicy = "shards"
     buffer_budget: int = 64 * 1024 * 1024
     record_cache_bytes: int = 8 * 1024 * 1024
-    catalog_bytes: float = math.inf
     queue_chunks: int = 2
     lag_seconds: float = 2.0
     stage_seconds: float = 30.0

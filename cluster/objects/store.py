@@ -2,7 +2,7 @@
 
 import math
 import sys
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Concatenate, ParamSpec, TypeVar
@@ -22,6 +22,7 @@ from cluster.metadata.usage import read_usage
 from cluster.objects import multipart
 from cluster.objects.admission import UploadBudgets
 from cluster.objects.buckets.catalog import BUCKETS_AT_ONCE, Buckets
+from cluster.objects.buckets.iterator import BucketIterator
 from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
 from cluster.objects.full_drives import FullDrives
@@ -30,6 +31,7 @@ from cluster.objects.import_source import PageQuery
 from cluster.objects.listing import list_key_versions, list_objects, list_versions
 from cluster.objects.model import (
     Bucket,
+    BucketSummary,
     Imported,
     Listing,
     Object,
@@ -92,7 +94,7 @@ class ObjectStore:
             return None if writes is None else writes.read(layout(), ref.row)
 
         records = RecordCache(registers.read, settings.record_cache_bytes, counters_of)
-        self._buckets = Buckets(registers, runtime, layout, records, settings.catalog_bytes)
+        self._buckets = Buckets(registers, runtime, layout, records)
         buffers = BufferPool(settings.buffer_budget, nursery)
         self.context = StoreContext(
             registers=registers,
@@ -196,11 +198,15 @@ class ObjectStore:
 
     async def list_buckets(
         self, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
-    ) -> Sequence[Bucket]:
+    ) -> Sequence[BucketSummary]:
         """See Objects."""
         return await self._buckets.list(prefix=prefix, after=after, limit=limit)
 
-    async def usage(self, buckets: Sequence[Bucket]) -> Sequence[Counts]:
+    def iterate_buckets(self) -> AsyncIterator[Bucket]:
+        """See Objects."""
+        return BucketIterator(self._buckets.read_page)
+
+    async def usage(self, buckets: Sequence[BucketSummary]) -> Sequence[Counts]:
         """Returns what each of these distinct buckets holds, without a scan. Raises QuorumError."""
         return await read_usage(self.context.registers, [bucket.bucket_id for bucket in buckets])
 
@@ -269,7 +275,7 @@ class ObjectStore:
         ]
         await self._set_quotas(to_stop_counting, None)
 
-    async def _set_quotas(self, buckets: Sequence[Bucket], quota: Quota | None) -> None:
+    async def _set_quotas(self, buckets: Sequence[BucketSummary], quota: Quota | None) -> None:
         """Sets the quota of some buckets of one account, or stops counting them if it is None.
 
         A bucket enters the ledger before it is counted, and leaves it only afterwards. The parts that its open uploads
@@ -281,20 +287,15 @@ class ObjectStore:
         owner = buckets[0].owner
         if quota is not None:
             await quotas.begin(owner, buckets)
-        changed: list[Bucket] = []
-
-        async def change(bucket: Bucket) -> None:
-            changed.append(await self._buckets.set_quota(bucket, quota))
-
-        await run_for_each(buckets, change, BUCKETS_AT_ONCE)
+        await run_for_each(buckets, partial(self._buckets.set_quota, quota=quota), BUCKETS_AT_ONCE)
         if quota is None:
-            await quotas.forget(owner, changed)
+            await quotas.forget(owner, buckets)
             return
 
         async def count_parts() -> None:
-            for bucket in changed:
+            for bucket in buckets:
                 with suppress(ClusterError):  # the daily review makes up for it
-                    await self._count_earlier_parts(bucket)
+                    await self._count_earlier_parts(await self._buckets.renew(bucket))
 
         self.context.nursery.start_soon(count_parts)
 

@@ -4,7 +4,7 @@ from collections import Counter, deque
 
 import msgspec
 
-from cluster.objects.model import Bucket
+from cluster.base.ids import BucketId
 from ext.access_log.target import LogTarget
 
 BATCH_BYTES = 1 << 20
@@ -14,10 +14,19 @@ _BATCH_OVERHEAD_BYTES = 1024
 _DAY_SECONDS = 86400
 
 
+class LogSource(msgspec.Struct, frozen=True):
+    """The bucket whose requests are logged. A batch does not keep its settings, which can be large."""
+
+    bucket_id: BucketId
+    name: str
+    owner: str
+    owner_id: str
+
+
 class LogBatch(msgspec.Struct, eq=False):
     """The content of one log object. All its records are of one bucket, and of one day in UTC."""
 
-    source: Bucket
+    source: LogSource
     target: LogTarget
     event_time: float  # of the first record, in seconds since 1970
     data: bytearray = msgspec.field(default_factory=bytearray)
@@ -34,7 +43,7 @@ class LogBatches:
         self._bucket_bytes: Counter[str] = Counter()
         self.buffered_bytes = 0  # of all batches that have not been released
 
-    def add(self, source: Bucket, target: LogTarget, event_time: float, line: bytes) -> bool:
+    def add(self, source: LogSource, target: LogTarget, event_time: float, line: bytes) -> bool:
         """Adds a record. Returns False if there is no space for it."""
         batch_key = source.bucket_id, target, event_time // _DAY_SECONDS
         is_new_batch = batch_key not in self._open

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
 from cluster.objects.model import Bucket
+from ext.access_log.batches import LogSource
 from ext.access_log.target import LogTarget, logging_xml, parse_logging
 from s3.authorization.access import RequestAccess
 from s3.authorization.arguments import acl_arguments
@@ -35,19 +36,24 @@ LOG_ACL = "bucket-owner-full-control"
 _MAX_DOCUMENT_BYTES = 16 * 1024
 
 
-def log_writer(bucket: Bucket) -> Identity:
+def log_source(bucket: Bucket) -> LogSource:
+    """Returns what the log of a bucket needs to know of it."""
+    return LogSource(bucket.bucket_id, bucket.name, bucket.owner, bucket_owner_id(bucket))
+
+
+def log_writer(source: LogSource) -> Identity:
     """Returns the identity that writes the log of a bucket."""
     return Identity(
         access_key=LOG_WRITER,
-        owner=bucket.owner,
-        owner_id=bucket_owner_id(bucket),
+        owner=source.owner,
+        owner_id=source.owner_id,
         grants=EVERYTHING,
     )
 
 
-def log_partition(context: Context, bucket: Bucket) -> str:
+def log_partition(context: Context, source: LogSource) -> str:
     """Returns the part of a partitioned key that names the logged bucket."""
-    return f"{bucket.owner}/{context.region or DEFAULT_S3_REGION}/{bucket.name}"
+    return f"{source.owner}/{context.region or DEFAULT_S3_REGION}/{source.name}"
 
 
 class _PutLogging(Parsed, frozen=True):
@@ -79,7 +85,7 @@ async def _bind_target(context: Context, request: S3Request, target: LogTarget) 
     bucket = await find_bucket(request)
     now = context.now()
     facts = RequestFacts(
-        identity=log_writer(bucket),
+        identity=log_writer(log_source(bucket)),
         verified=request.verified,
         head=replace(
             request.head, headers=Headers(()), remote=UNKNOWN_CLIENT, scheme="https", tls=""
@@ -98,7 +104,8 @@ async def _bind_target(context: Context, request: S3Request, target: LogTarget) 
 
 def _need_to_write(context: Context, bucket: Bucket, target: LogTarget) -> Need:
     now = context.now()
-    key = target.key(log_partition(context, bucket), event_time=now, now=now, unique="0" * 16)
+    partition = log_partition(context, log_source(bucket))
+    key = target.key(partition, event_time=now, now=now, unique="0" * 16)
     arguments = CREATES | acl_arguments(CANNED[LOG_ACL], LOG_ACL, bucket.owner)
     return Need("s3:PutObject", target.bucket, key.encode(), arguments=arguments)
 

@@ -55,6 +55,6 @@ def setup_access_log(settings: AccessLogSettings) -> Extension:
 async def _list_access_logs(context: AdminContext, _request: ListAccessLogs) -> list[AccessLogInfo]:
     return [
         AccessLogInfo(bucket=bucket.name, target_bucket=target.bucket, target_prefix=target.prefix)
-        for bucket in await context.node.store.list_buckets()
+        async for bucket in context.node.store.iterate_buckets()
         if (target := LOGGING.of(bucket)) is not None
     ]

@@ -15,8 +15,15 @@ from cluster.base.meters import CounterMeter, GaugeMeter
 from cluster.base.supervision import Emit
 from cluster.objects.model import Bucket
 from cluster.objects.stop_notices import StopNotices
-from ext.access_log.batches import LogBatch, LogBatches
-from ext.access_log.configuration import LOG_ACL, LOG_WRITER, LOGGING, log_partition, log_writer
+from ext.access_log.batches import LogBatch, LogBatches, LogSource
+from ext.access_log.configuration import (
+    LOG_ACL,
+    LOG_WRITER,
+    LOGGING,
+    log_partition,
+    log_source,
+    log_writer,
+)
 from ext.access_log.lines import copy_source_line, read_by_copy, request_lines
 from ext.access_log.target import LogTarget
 from s3.answered import Answered
@@ -69,7 +76,7 @@ class AccessLogger:
         """Adds a request to the log of its bucket, if that has one. The writes of logs are not logged themselves."""
         if event.access_key == LOG_WRITER or event.code == "NoSuchBucket":
             return
-        if log := self._find_log(event.bucket):
+        if log := self._find_log(event):
             bucket, target = log
             self._add(bucket, target, event.started, request_lines(event, bucket.owner))
         if event.copy_source:
@@ -79,7 +86,7 @@ class AccessLogger:
         read = read_by_copy(copy)
         if read is None:
             return
-        if log := self._find_log(read.bucket):
+        if log := self._find_log(read):
             bucket, target = log
             self._add(bucket, target, copy.started, [copy_source_line(read, bucket.owner)])
 
@@ -130,11 +137,12 @@ class AccessLogger:
         while not await self._deliver_ready():  # noqa: ASYNC110 - retries
             await trio.sleep(_LAST_RETRY_SECONDS)
 
-    def _find_log(self, name: str | None) -> tuple[Bucket, LogTarget] | None:
-        """Reads nothing: a request that got past authentication has just looked its bucket up."""
+    def _find_log(self, event: Answered) -> tuple[Bucket, LogTarget] | None:
+        """Reads nothing, because a request that got past authentication has looked its bucket up."""
+        name = event.bucket
         if name is None:
             return None
-        bucket = self._context.objects.known_bucket(name)
+        bucket = self._context.objects.known_bucket(name) or event.buckets.get(name)
         if bucket is None:
             return None
         target = LOGGING.of(bucket)
@@ -142,9 +150,10 @@ class AccessLogger:
 
     def _add(self, bucket: Bucket, target: LogTarget, time: float, lines: Iterable[bytes]) -> None:
         batches = self._batches
+        source = log_source(bucket)
         was_empty = not batches.buffered_bytes
         for line in lines:
-            if not batches.add(bucket, target, time, line):
+            if not batches.add(source, target, time, line):
                 self._overflowed[bucket.name] += 1
                 _RECORDS.add(1, ("lost",))
         _BUFFERED.set(batches.buffered_bytes)
@@ -198,7 +207,7 @@ class AccessLogger:
             return True
         except ClusterError:
             return False
-        accepted_owners = {batch.target.owner_id, bucket_owner_id(batch.source)}
+        accepted_owners = {batch.target.owner_id, batch.source.owner_id}
         if bucket_owner_id(target) not in accepted_owners:
             reason = (
                 f"the target bucket {target.name} belongs to the account {target.owner}, which is not known to have "
@@ -216,13 +225,13 @@ class AccessLogger:
             self._drop(batch, f"the target bucket {batch.target.bucket} has refused them ({code})")
         return True
 
-    async def _has_new_owner(self, source: Bucket) -> bool:
+    async def _has_new_owner(self, source: LogSource) -> bool:
         """A request with a wrong signature looks up no bucket, so it may have been recorded for a deleted one."""
         try:
             current = await self._context.objects.get_bucket(source.name)
         except NotFoundError:
             return False
-        return bucket_owner_id(current) != bucket_owner_id(source)
+        return bucket_owner_id(current) != source.owner_id
 
     async def _put(self, batch: LogBatch, owner: str) -> tuple[int, str | None]:
         """Runs the PutObject of a batch to a bucket of this account, and returns its status and its error code."""

@@ -8,7 +8,14 @@ import trio
 from cluster.admin.api.diagnosis import CheckResult
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.base.supervision import run_for_each
-from cluster.objects.model import Bucket, Objects, Version, Versioning, VersionPosition
+from cluster.objects.model import (
+    Bucket,
+    BucketSummary,
+    Objects,
+    Version,
+    Versioning,
+    VersionPosition,
+)
 from ext.minio.dialect.slashes import LEADING_SLASHES, has_slash_keys
 from s3.buckets.settings import settings_of
 
@@ -70,30 +77,38 @@ class _Examination:
         self.problems: list[str] = []
         self.searches: dict[str, VersionPosition] = {}  # the unfinished ones, by bucket
 
-    async def check_slashes(self, bucket: Bucket) -> None:
+    async def check_slashes(self, listed: BucketSummary) -> None:
         with suppress(NotFoundError):
+            bucket = await self._objects.get_bucket(listed.name)
             if problem := await _find_slash_problem(self._objects, bucket):
                 self.problems.append(f"bucket {bucket.name}: {problem.format(bucket.name)}")
 
-    async def search_renamed_versions(self, buckets: Sequence[Bucket]) -> None:
+    async def search_renamed_versions(self, buckets: Sequence[BucketSummary]) -> None:
         """Reads one page of each bucket in turn, so that a large one does not use up the time."""
-        unfinished = [bucket for bucket in buckets if _keeps_old_versions(bucket)]
+        unfinished = [bucket for bucket in buckets if bucket.versioning is Versioning.SUSPENDED]
         self.searches = {bucket.name: VersionPosition(b"") for bucket in unfinished}
         while unfinished:
             await run_for_each(unfinished, self._search_next_page, _BUCKETS_AT_ONCE)
             unfinished = [bucket for bucket in unfinished if bucket.name in self.searches]
 
-    async def _search_next_page(self, bucket: Bucket) -> None:
+    async def _search_next_page(self, listed: BucketSummary) -> None:
         with suppress(NotFoundError):
-            page = await self._objects.list_versions(
-                bucket, prefix=b"", delimiter=b"", start=self.searches[bucket.name], limit=_PAGE
-            )
-            if any(entry.version and _was_renamed(entry.version) for entry in page.entries):
-                self.problems.append(f"bucket {bucket.name}: {_RENAMED}")
-            elif page.resume is not None:
-                self.searches[bucket.name] = page.resume
+            bucket = await self._objects.get_bucket(listed.name)
+            resume = await self._search_page(bucket) if _keeps_old_versions(bucket) else None
+            if resume is not None:
+                self.searches[bucket.name] = resume
                 return
-        del self.searches[bucket.name]
+        del self.searches[listed.name]
+
+    async def _search_page(self, bucket: Bucket) -> VersionPosition | None:
+        """Returns where the search of the bucket goes on, or None if it has ended."""
+        page = await self._objects.list_versions(
+            bucket, prefix=b"", delimiter=b"", start=self.searches[bucket.name], limit=_PAGE
+        )
+        if any(entry.version and _was_renamed(entry.version) for entry in page.entries):
+            self.problems.append(f"bucket {bucket.name}: {_RENAMED}")
+            return None
+        return page.resume
 
 
 async def _find_slash_problem(objects: Objects, bucket: Bucket) -> str:
@@ -106,9 +121,7 @@ async def _find_slash_problem(objects: Objects, bucket: Bucket) -> str:
 
 
 def _keeps_old_versions(bucket: Bucket) -> bool:
-    """Returns whether versioning is suspended, and no lifecycle rule removes all noncurrent versions."""
-    if bucket.versioning is not Versioning.SUSPENDED:
-        return False
+    """Returns whether no lifecycle rule removes all noncurrent versions."""
     for rule in settings_of(bucket).lifecycle:
         expires_old_versions = rule.enabled and rule.old_days is not None
         has_exceptions = rule.old_kept or rule.prefix or rule.tags or rule.above or rule.below

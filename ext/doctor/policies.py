@@ -21,12 +21,14 @@ _Checks = dict[str, Callable[[], object]]  # by the description of the policy
 
 async def check_policies(node: Node, actions: Sequence[str]) -> list[CheckResult]:
     """Reads all policies, and reports the first problem of each. `actions` are those that the node checks."""
+    offload = node.directory.editor.runtime.offload
     try:
         with trio.fail_after(_READ_SECONDS):
             checks = await _collect(node, actions)
+            of_buckets = await _check_buckets(node, actions)
     except (ClusterError, trio.TooSlowError):
         return [CheckResult("policies", "warning", "they cannot be read now, and were not checked")]
-    problems = await node.directory.editor.runtime.offload(partial(_list_problems, checks))
+    problems = await offload(partial(_list_problems, checks)) + of_buckets
     more = len(problems) - _MAX_FINDINGS
     if more > 0:
         problems[_MAX_FINDINGS:] = [f"{more} more will be named when these have been corrected"]
@@ -58,12 +60,19 @@ async def _collect(node: Node, actions: Sequence[str]) -> _Checks:
     for key in await directory.access_keys.list():
         if key.policy:
             checks[f"policy of key {key.key_id}"] = partial(_check_key, key.policy, actions)
-    for bucket in await node.store.list_buckets():
-        if document := settings_of(bucket).policy:
-            checks[f"policy of bucket {bucket.name}"] = partial(
-                validate, document, of_bucket=bucket.name
-            )
     return checks
+
+
+async def _check_buckets(node: Node, actions: Sequence[str]) -> list[str]:
+    """Returns the problems of the bucket policies. It checks each at once, because all might not fit into memory."""
+    offload = node.directory.editor.runtime.offload
+    problems = []
+    async for bucket in node.store.iterate_buckets():
+        if document := settings_of(bucket).policy:
+            check = partial(validate_policy, document, actions=actions, of_bucket=bucket.name)
+            checks: _Checks = {f"policy of bucket {bucket.name}": check}
+            problems += await offload(partial(_list_problems, checks))
+    return problems
 
 
 def _check_key(document: str, actions: Sequence[str]) -> None:

@@ -5,13 +5,13 @@ from typing import TypeAlias
 
 from cluster.base.meters import GaugeMeter
 from cluster.node.running import Node
-from cluster.objects.model import Bucket, Quota
+from cluster.objects.model import BucketSummary, Quota
 from cluster.objects.sharing.spaces import Savings, read_savings
 from cluster.register.counts import Counts
 from ext.metrics.requests import MAX_LABELLED_BUCKETS
 from ext.metrics.status import Measures, Sample, measure
 
-BucketCounts: TypeAlias = Sequence[tuple[Bucket, Counts]]
+BucketCounts: TypeAlias = Sequence[tuple[BucketSummary, Counts]]
 
 _OF_STORE: Measures[BucketCounts] = {
     GaugeMeter("cluster_buckets", "The number of buckets."): len,
@@ -73,7 +73,7 @@ async def count_buckets(node: Node) -> BucketCounts:
     return sorted(usage, key=_stored_bytes, reverse=True)
 
 
-def _stored_bytes(usage: tuple[Bucket, Counts]) -> int:
+def _stored_bytes(usage: tuple[BucketSummary, Counts]) -> int:
     _, counts = usage
     return counts.bytes
 

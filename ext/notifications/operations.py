@@ -131,8 +131,8 @@ async def _check_replacement(
         raise ConfigError(
             f"target {old.name} is of the kind {old.settings.kind}, which is part of its ARN: add another target"
         )
-    for bucket in _users_of(old.name, await core.store.list_buckets()):
-        if not may_use(new, bucket):
+    async for bucket in core.store.iterate_buckets():
+        if old.name in _targets_of(bucket) and not may_use(new, bucket):
             raise ConfigError(
                 f"bucket {bucket.name} uses target {old.name}: allow its account {bucket.owner}, or remove its rule"
             )
@@ -154,11 +154,11 @@ async def _list(
     for node, targets in answers.items():
         where = f" (on node {node})" if len(core.layout.nodes) > 1 else ""
         problems |= {target.name: target.problem + where for target in targets if target.problem}
-    buckets = await core.store.list_buckets()
+    users = await _find_users(core)
     return [
         replace(
             target,
-            buckets=[bucket.name for bucket in _users_of(target.name, buckets)],
+            buckets=users.get(target.name, []),
             problem=problems.get(target.name) if target.pending else None,
         )
         for target in await _describe_queues(core, entries)
@@ -205,17 +205,17 @@ async def _remove(context: AdminContext, request: api.RemoveTarget) -> None:
     core = context.node.core
     name = request.target
     entry = await core.registries.of(TARGETS).find(name)
-    users = _users_of(name, await core.store.list_buckets())
     if request.force:
-        for bucket in users:
-            await _remove_rules(core, bucket, name)
+        async for bucket in core.store.iterate_buckets():
+            if name in _targets_of(bucket):
+                await _remove_rules(core, bucket, name)
         # A later target with the same name must not get these events.
         for queue in PENDING_PREFIX + name, DEAD_PREFIX + name:
             _, is_complete = await drain_queue(core, queue, lambda _: True)
             if not is_complete:
                 raise UnavailableError("there are more events to remove: repeat the command")
-    elif users:
-        names = ", ".join(bucket.name for bucket in users)
+    elif users := (await _find_users(core)).get(name):
+        names = ", ".join(users)
         raise NotEmptyError(f"target {name} is used by {names}: remove their rules, or use --force")
     else:
         (queues,) = await _describe_queues(core, [entry])
@@ -240,8 +240,17 @@ async def _remove_rules(core: Core, bucket: Bucket, target: str) -> None:
         await write_notification_rules(core.store, bucket, others, kept, instead_of=before)
 
 
-def _users_of(target: str, buckets: Sequence[Bucket]) -> list[Bucket]:
-    return [bucket for bucket in buckets if any(rule.target == target for rule in rules_of(bucket))]
+async def _find_users(core: Core) -> dict[str, list[str]]:
+    """Returns the names of the buckets whose rules name each target."""
+    users: dict[str, list[str]] = {}
+    async for bucket in core.store.iterate_buckets():
+        for target in _targets_of(bucket):
+            users.setdefault(target, []).append(bucket.name)
+    return users
+
+
+def _targets_of(bucket: Bucket) -> set[str]:
+    return {rule.target for rule in rules_of(bucket)}
 
 
 async def _probe(context: AdminContext, request: api.ProbeTarget) -> None:

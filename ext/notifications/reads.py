@@ -44,13 +44,13 @@ class ReadEvents:
         self._has_work = trio.Event()
 
     def record(self, event: Answered) -> None:
-        """Consumes the event of any request. It reads nothing, because a read has just looked its bucket up."""
+        """Consumes the event of any request. It reads nothing, because a read has looked its bucket up."""
         core = self._core
         if event.read is None or core is None or event.operation not in CAUSE_OF_READ:
             return
         assert event.bucket is not None
         assert event.key is not None
-        bucket = core.store.known_bucket(event.bucket)
+        bucket = core.store.known_bucket(event.bucket) or event.buckets.get(event.bucket)
         is_watched = self._recent.wants_reads(core, event.bucket)
         if bucket is None or not (bucket.subscriptions or is_watched):
             return

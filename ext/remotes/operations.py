@@ -56,7 +56,7 @@ def _with_account_names(stored: api.RemoteSettings) -> api.RemoteSettings:
 async def _replicating_buckets(context: AdminContext) -> dict[str, list[str]]:
     """Describes the buckets whose rules name each remote. They do not hold it, as a bucket can vanish at any time."""
     by_remote: dict[str, list[str]] = {}
-    for bucket in await context.node.store.list_buckets():
+    async for bucket in context.node.store.iterate_buckets():
         if (replication := REPLICATION.of(bucket)) is not None:
             by_remote.setdefault(replication.remote, []).append(f"bucket {bucket.name}")
     return by_remote

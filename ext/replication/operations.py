@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+import msgspec
 import trio
 from msgspec.structs import replace
 
@@ -32,22 +33,32 @@ _VERIFY_SECONDS = 75.0  # less than a command waits
 _INCOMPLETE = "the last PutBucketReplication has not been completed: repeat it"
 
 
+class _Destination(msgspec.Struct, frozen=True):
+    """What the status needs of a route. A route holds all settings of its bucket, which can be large."""
+
+    bucket: str
+    label: str
+    queue: str
+    is_starting: bool
+
+
 async def _get_status(
     replicator: Replicator, context: AdminContext, request: api.GetReplicationStatus
 ) -> list[api.DestinationStatus]:
     """Returns the status of each destination. A forwarded request asks only for the problems seen here."""
     core = context.node.core
+    destinations: list[_Destination] = []
     if request.bucket:
-        buckets: Sequence[Bucket] = [await core.store.get_bucket(request.bucket)]
+        destinations += _list_destinations(replicator, await core.store.get_bucket(request.bucket))
     else:
-        buckets = await core.store.list_buckets()
-    routes = [route for bucket in buckets for route in replicator.routes_of(bucket)]
+        async for bucket in core.store.iterate_buckets():
+            destinations += _list_destinations(replicator, bucket)
 
     async def report_here() -> list[api.DestinationStatus]:
         failures = replicator.attempts.failures()
-        return [_problems_of(route, replicator, failures) for route in routes]
+        return [_problems_of(destination, replicator, failures) for destination in destinations]
 
-    if context.caller.via or not routes:
+    if context.caller.via or not destinations:
         return await report_here()
     backlog = await read_replication_backlog(core.feed.backlog)
     answers, _ = await context.ask_nodes(request, report_here)
@@ -56,20 +67,34 @@ async def _get_status(
         for report in answer:
             reports[report.bucket, report.destination].append(report)
     statuses = [
-        _summarize(route, backlog, reports[route.bucket.name, route.label]) for route in routes
+        _summarize(destination, backlog, reports[destination.bucket, destination.label])
+        for destination in destinations
     ]
     if reason := core.outbound.explain("replication"):
         return [replace(status, problem=reason, high_water_ms=None) for status in statuses]
     return statuses
 
 
+def _list_destinations(replicator: Replicator, bucket: Bucket) -> list[_Destination]:
+    return [
+        _Destination(
+            bucket=bucket.name,
+            label=route.label,
+            queue=route.queue,
+            is_starting=any(
+                rule.enabled and rule.since is None for rule in route.replication.rules
+            ),
+        )
+        for route in replicator.routes_of(bucket)
+    ]
+
+
 def _summarize(
-    route: ReplicationRoute, backlog: FeedBacklog, reports: Sequence[api.DestinationStatus]
+    destination: _Destination, backlog: FeedBacklog, reports: Sequence[api.DestinationStatus]
 ) -> api.DestinationStatus:
     """Returns the status of a destination, from the length of its queues and the problems that the nodes report."""
-    writes = backlog.of(route.queue).changes
-    scans = backlog.of(scan_queue(route.queue)).changes
-    is_starting = any(rule.enabled and rule.since is None for rule in route.replication.rules)
+    writes = backlog.of(destination.queue).changes
+    scans = backlog.of(scan_queue(destination.queue)).changes
     problems = []
     failing_keys = {}
     if writes or scans:  # otherwise another node has succeeded since the reported failures
@@ -77,40 +102,42 @@ def _summarize(
         failing_keys = {
             failing.key: failing for report in reports for failing in report.failing_keys
         }
-    if is_starting:
+    if destination.is_starting:
         problems.append(_INCOMPLETE)
     return api.DestinationStatus(
-        bucket=route.bucket.name,
-        destination=route.label,
+        bucket=destination.bucket,
+        destination=destination.label,
         as_of_ms=backlog.as_of_ms,
         backlog=writes,
-        lag_seconds=lag_seconds(backlog, route.queue),
+        lag_seconds=lag_seconds(backlog, destination.queue),
         scan_backlog=scans,
-        high_water_ms=None if scans or is_starting else backlog.high_water_ms(route.queue),
+        high_water_ms=None
+        if scans or destination.is_starting
+        else backlog.high_water_ms(destination.queue),
         problem=problems[0] if problems else None,
         failing_keys=list(failing_keys.values())[:_MAX_FAILING_KEYS],
     )
 
 
 def _problems_of(
-    route: ReplicationRoute,
+    destination: _Destination,
     replicator: Replicator,
     failures: Sequence[tuple[tuple[str, bytes], str]],
 ) -> api.DestinationStatus:
     keys = [
         api.FailingKey(key.decode(), reason)
         for (queue, key), reason in failures
-        if queue == route.queue
+        if queue == destination.queue
     ]
     return api.DestinationStatus(
-        bucket=route.bucket.name,
-        destination=route.label,
+        bucket=destination.bucket,
+        destination=destination.label,
         as_of_ms=0,
         backlog=0,
         lag_seconds=0,
         scan_backlog=0,
         high_water_ms=None,
-        problem=replicator.links.problem_of(route.queue) or None,
+        problem=replicator.links.problem_of(destination.queue) or None,
         failing_keys=keys[:_MAX_FAILING_KEYS],
     )
 

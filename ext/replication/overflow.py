@@ -21,7 +21,7 @@ def replication_queue_owners(core: Coordinator) -> dict[str, QueueOwner]:
 
     async def describe(queues: Sequence[str]) -> dict[str, str]:
         names = dict[str, str]()
-        for bucket in await core.store.list_buckets():
+        async for bucket in core.store.iterate_buckets():
             for queue, destination in _destinations_of(bucket).items():
                 names[queue] = f"the replication of {bucket.name} to {destination}"
                 names[scan_queue(queue)] = f"the scan for {names[queue]}"

@@ -126,13 +126,13 @@ async def _empty_queue(core: Coordinator, name: str, queue: TaskQueue) -> None:
 
 
 async def _require_no_rules(core: Coordinator, name: str) -> None:
-    for bucket in await core.store.list_buckets():
+    async for bucket in core.store.iterate_buckets():
         if any(name in rule.storage_classes for rule in settings_of(bucket).lifecycle):
             raise NotEmptyError(f"a lifecycle rule of bucket {bucket.name} names the tier {name}")
 
 
 async def _require_no_versions(core: Coordinator, name: str) -> None:
-    for bucket in await core.store.list_buckets():
+    async for bucket in core.store.iterate_buckets():
         pages = KeyPages(core.store, bucket)
         with suppress(NotFoundError):  # the bucket was deleted
             while pages.has_more:

@@ -113,7 +113,7 @@ class Transitions:
         if self._node.core.outbound.is_off("tiers") or not await self._tiers.all():
             return True
         is_done = True
-        for bucket in await self._node.store.list_buckets():
+        async for bucket in self._node.store.iterate_buckets():
             is_mine = self._node.is_assigned(int.from_bytes(bucket.bucket_id[:4], "big"))
             if is_mine and self._rules_of(bucket).are_active:
                 scan = BucketScan(bucket.name)

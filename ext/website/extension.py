@@ -49,6 +49,6 @@ async def _list_websites(
             redirects_to=None if website.redirect_all is None else website.redirect_all.host,
             routing_rules=len(website.rules),
         )
-        for bucket in await context.node.store.list_buckets()
+        async for bucket in context.node.store.iterate_buckets()
         if (website := WEBSITE.of(bucket)) is not None
     ]

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from cluster.base.errors import ClusterError, NotFoundError, PreconditionError
 from cluster.objects.model import Bucket, Object
 from s3.authorization.facts import PermissionFacts, RequestFacts
+from s3.buckets.held import HeldBuckets
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.ownership import Ownership, bucket_owner_id, ownership_of
 from s3.buckets.settings import bucket_statements, settings_of
@@ -79,6 +80,7 @@ class RequestAccess:
     """The implementation of s3.request.Access. `target` is the main permission of the request's operation.
 
     `cached` is a result of Objects.cached_bucket that is used instead of a lookup; see s3.authorization.cached_buckets.
+    The records that it looks up are added to `held`, which can raise OverloadedError.
     """
 
     def __init__(
@@ -88,9 +90,11 @@ class RequestAccess:
         facts: RequestFacts,
         target: Need,
         cached: Bucket | None = None,
+        held: HeldBuckets | None = None,
     ) -> None:
         self._context = context
         self._lookup = lookup
+        self._held = held
         self._facts = facts
         self._action = target.action
         self._of_account = target.action in _OF_ACCOUNT
@@ -233,9 +237,10 @@ class RequestAccess:
 
     async def _fetch(self, name: str) -> Bucket | NotFoundError:
         try:
-            return await self._lookup.get(name, is_signed=bool(self._facts.identity.access_key))
+            bucket = await self._lookup.get(name, is_signed=bool(self._facts.identity.access_key))
         except NotFoundError as error:
             return error
+        return bucket if self._held is None else self._held.hold(bucket)
 
     async def _read_version(self, need: Need) -> Object | NotFoundError:
         """Reads a version, and keeps it for `find_version`, so that a public object is read only once."""

@@ -1,7 +1,9 @@
 """Answers CORS preflight requests, which are never signed, and adds CORS headers to other responses."""
 
+from collections.abc import Mapping
+
 from cluster.base.errors import ClusterError
-from cluster.objects.model import Objects
+from cluster.objects.model import Bucket, Objects
 from s3.buckets.cors import VARY, CorsRule, cors_headers
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.settings import settings_of
@@ -62,15 +64,17 @@ class CorsHandler:
             return []
         return [*headers, VARY]
 
-    def vary_for(self, bucket: str | None) -> Fields:
+    def vary_for(self, bucket: str | None, held: Mapping[str, Bucket]) -> Fields:
         """Returns Vary for the response to a request without Origin, if one with it might get CORS headers.
 
         Otherwise a cache would serve that response to pages, without their CORS headers (Fetch standard, "CORS protocol
-        and HTTP caches"). The operation has just looked the bucket up, so this reads nothing.
+        and HTTP caches"). This reads nothing. `held` has the records that the request has looked up.
         """
         if self._default is not None:
             return [VARY]
-        record = None if bucket is None else self._objects.known_bucket(bucket)
+        if bucket is None:
+            return []
+        record = self._objects.known_bucket(bucket) or held.get(bucket)
         return [VARY] if record is not None and settings_of(record).cors else []
 
     async def _find_rules(self, bucket: str | None) -> tuple[CorsRule, ...] | None:

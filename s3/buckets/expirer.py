@@ -143,7 +143,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         Raises ClusterError if the buckets cannot be listed.
         """
         is_done = True
-        for bucket in await self.objects.list_buckets():
+        async for bucket in self.objects.iterate_buckets():
             if self.is_mine(bucket):
                 try:
                     is_done &= await self._expire(bucket)

@@ -5,11 +5,13 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
+import msgspec
 from msgspec.structs import astuple, replace
 
 from cluster.base.errors import BucketDeletedError, ExistsError
 from cluster.objects.model import Bucket, Versioning
 from s3.authorization.arguments import acl_arguments
+from s3.buckets.fixed_settings import find_fixed_settings
 from s3.buckets.ownership import ENFORCED, OWNERSHIPS, bucket_owner_id, find_grantees, private_acl
 from s3.buckets.settings import BucketSettings, PublicBlock, encode_settings, settings_of
 from s3.errors import S3Error, invalid_argument
@@ -63,54 +65,56 @@ NOT_CONFIGURED = {
 }
 
 
+class ListedBucket(msgspec.Struct, frozen=True):
+    """An entry of ListBuckets."""
+
+    name: str
+    created_ms: int
+    region: str
+
+
 async def list_buckets(context: Context, request: S3Request) -> Response:
     """ListBuckets. Buckets are sorted by name, and the continuation token is the last name returned."""
     buckets = await find_own_buckets(
         context, request, lambda name: request.access.allows(Need(request.target.action, name))
     )
-    return bucket_list_response(context, request, buckets)
+    return bucket_list_response(request, buckets)
 
 
 async def find_own_buckets(
     context: Context, request: S3Request, is_shown: Callable[[str], bool]
-) -> list[Bucket]:
+) -> list[ListedBucket]:
     """Returns the buckets of the caller's account for ListBuckets: more than its limit, unless these are all."""
     owner = request.identity.owner
     query = request.query
     limit = _bucket_limit(request)
     prefix = query.get("prefix")
     after = query.get("continuation-token") or ""
-    region = partial(_region_of, context, request)
-    buckets: list[Bucket] = []
+    buckets: list[ListedBucket] = []
     page_size = min(max(limit + 1, _LEAST_READ), _MOST_READ)
     while len(buckets) <= limit:
         page = await context.objects.list_buckets(
             prefix=(prefix or "")[:_BEYOND_NAMES], after=after[:_BEYOND_NAMES], limit=page_size
         )
-        buckets += [
-            bucket
-            for bucket in page
-            if bucket.owner == owner
-            and bucket_owner_id(bucket) == request.identity.owner_id
-            and query.get("bucket-region") in {None, "", region(bucket)}
-            and is_shown(bucket.name)
-        ]
+        shown = [bucket for bucket in page if bucket.owner == owner and is_shown(bucket.name)]
+        for bucket, fixed in await find_fixed_settings(context, shown):
+            region = _region_of(context, request, fixed.location)
+            is_in_region = query.get("bucket-region") in {None, "", region}
+            if is_in_region and fixed.owner_id == request.identity.owner_id:
+                buckets.append(ListedBucket(bucket.name, bucket.created_ms, region))
         if len(page) < page_size:
             break
         after = page[-1].name
     return buckets
 
 
-def bucket_list_response(
-    context: Context, request: S3Request, buckets: Sequence[Bucket]
-) -> Response:
+def bucket_list_response(request: S3Request, buckets: Sequence[ListedBucket]) -> Response:
     """Formats the result of `find_own_buckets`."""
     owner = request.identity.owner
     limit = _bucket_limit(request)
-    region = partial(_region_of, context, request)
     rows = [
         f"<Bucket>{element('Name', bucket.name)}{element('CreationDate', timestamp(bucket.created_ms))}"
-        f"{element('BucketRegion', region(bucket))}</Bucket>"
+        f"{element('BucketRegion', bucket.region)}</Bucket>"
         for bucket in buckets[:limit]
     ]
     xml = f"<Owner>{account_xml(owner)}</Owner><Buckets>{''.join(rows)}</Buckets>"
@@ -239,16 +243,19 @@ def _has_settings(bucket: Bucket, wanted: BucketSettings) -> bool:
     return all(value in (default, present) for value, default, present in fields)
 
 
-def _region_of(context: Context, request: S3Request, bucket: Bucket) -> str:
+def _region_of(context: Context, request: S3Request, location: str) -> str:
     """Returns the configured region, or else the bucket's location constraint, or else the signature's region."""
-    return context.region or settings_of(bucket).location or request.region(context)
+    return context.region or location or request.region(context)
 
 
 async def head_bucket(context: Context, request: S3Request) -> Response:
     """HeadBucket."""
     bucket = await find_bucket(request)
     headers = [
-        (b"x-amz-bucket-region", _region_of(context, request, bucket).encode()),
+        (
+            b"x-amz-bucket-region",
+            _region_of(context, request, settings_of(bucket).location).encode(),
+        ),
         (b"x-amz-access-point-alias", b"false"),
         (TAKES_IMPORTS.encode(), WITH_IDS.encode()),
         XML_TYPE,
@@ -270,7 +277,8 @@ async def delete_bucket(context: Context, request: S3Request) -> Response:
 
 async def get_bucket_location(context: Context, request: S3Request) -> Response:
     """GetBucketLocation. As in AWS, the location is empty for us-east-1."""
-    region = _region_of(context, request, await find_bucket(request))
+    bucket = await find_bucket(request)
+    region = _region_of(context, request, settings_of(bucket).location)
     named = "" if region == DEFAULT_S3_REGION else region
     return xml_response("LocationConstraint", named)
 

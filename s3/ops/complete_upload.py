@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
+from cluster.base.fair_budget import holding
 from cluster.base.ids import UploadId
 from cluster.objects.model import (
     BodySummary,
@@ -57,7 +58,6 @@ from s3.protocol.preconditions import etags, write_conditions
 from s3.protocol.version_ids import new_version_headers
 from s3.protocol.xml import element, xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_large_body
-from s3.shares import holding
 
 MIN_PART_BYTES = 5 << 20
 _PARTS_AT_ONCE = 500  # a longer list is processed in a thread

@@ -12,6 +12,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import DeleteMarkerError, NotFoundError, NotShareableError
+from cluster.base.fair_budget import holding
 from cluster.base.path_sizes import MEDIUM_WORK
 from cluster.objects.model import (
     BodySummary,
@@ -69,7 +70,6 @@ from s3.protocol.ranges import parse_copy_range
 from s3.protocol.version_ids import new_version_headers, parse_version_id, version_headers
 from s3.protocol.xml import element, timestamp, xml_response
 from s3.request import EXPECTED_SOURCE_OWNER, Context, Need, Parsed, S3Request, find_bucket
-from s3.shares import holding
 
 _MAX_STRAY_BYTES = 1024  # read from a copy request's body to check that it is empty
 _CLOSE_SECONDS = 5

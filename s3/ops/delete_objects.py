@@ -6,7 +6,7 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError
-from cluster.base.fair_budget import MAX_WAIT_SECONDS
+from cluster.base.fair_budget import MAX_WAIT_SECONDS, holding
 from cluster.objects.model import Bucket, Precondition, Version, version_text
 from s3.authorization.arguments import deletion_needs
 from s3.errors import S3Error
@@ -19,7 +19,7 @@ from s3.protocol.preconditions import match, size_condition, time_condition
 from s3.protocol.version_ids import parse_version_id
 from s3.protocol.xml import Element, element, xml_response
 from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_large_body
-from s3.shares import holding, wait_for_turn
+from s3.shares import wait_for_turn
 
 _MAX_KEYS = 1000
 _MAX_BODY_BYTES = 2 << 20

@@ -3,7 +3,6 @@
 import msgspec
 
 from cluster.base.errors import (
-    CatalogFullError,
     ClusterError,
     CorruptError,
     CorruptRowError,
@@ -80,7 +79,7 @@ def _translate(error: ClusterError, about: Subject) -> S3Error:
             return S3Error(code, BucketName=about.bucket)
         case ReplicaDeletedError():
             return S3Error("ReplicaDeleted")
-        case TooManyVersionsError() | TooManyUploadsError() | CatalogFullError():
+        case TooManyVersionsError() | TooManyUploadsError():
             return S3Error("InvalidRequest", f"{error}.")
         case QuotaExceededError() | StorageFullError():
             is_quota = isinstance(error, QuotaExceededError)

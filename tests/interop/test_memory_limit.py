@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import hashlib
+import json
 import os
 import re
 import socket
@@ -26,6 +27,7 @@ from tests.support.load.hostile import HOSTILE_CALLERS, Target, prepare
 
 pytestmark = [pytest.mark.interop, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 LIMIT_BYTES = 128 * MIB
+LARGE_BUCKETS = 330
 CGROUPS = Path("/sys/fs/cgroup")
 HOSTILE_SECONDS = 6
 
@@ -93,22 +95,20 @@ def encrypt_by_default(node, bucket):
 
 
 def fill_settings(node):
-    """Gives new buckets large lifecycle rules until the node refuses that. Returns the answers."""
+    """Gives new buckets large lifecycle rules, which together take more than 256 MiB."""
     rules = "".join(
         f"<Rule><ID>{number}{'i' * 200}</ID><Status>Enabled</Status><Filter><Prefix>{number}{'p' * 600}</Prefix>"
         "</Filter><Expiration><Days>9</Days></Expiration></Rule>"
         for number in range(1000)
     )
-    document = f"<LifecycleConfiguration>{rules}</LifecycleConfiguration>".encode()
-    answers = []
     with client_of(node) as client:
-        for number in range(100):
+        for number in range(LARGE_BUCKETS):
             bucket = f"/bucket-{number}"
+            own_rules = rules.replace("<ID>0", f"<ID>bucket-{number}")
+            document = f"<LifecycleConfiguration>{own_rules}</LifecycleConfiguration>".encode()
+            digest = with_digest(document)
             assert client.ask("PUT", bucket)[0] == 200
-            answers.append(client.ask("PUT", bucket, document, "lifecycle=", with_digest(document)))
-            if answers[-1][0] != 200:
-                break
-    return answers
+            assert client.ask("PUT", bucket, document, "lifecycle=", digest)[0] == 200
 
 
 def sign_in(node):
@@ -219,7 +219,7 @@ def test_untrusted_clients_fill_all_connections_and_budgets_at_once(limit_mib, c
 
         encrypt_by_default(node, "/secret")
         list(pool.map(store, range(8)))
-        assert fill_settings(node)[-1][0] == 400
+        fill_settings(node)
         for connection in pool.map(hold, range(most - 8)):
             held.enter_context(connection)
 
@@ -230,12 +230,20 @@ def test_untrusted_clients_fill_all_connections_and_budgets_at_once(limit_mib, c
         assert ask(node, "GET", "/")[0] == 200
 
 
-def test_settings_of_buckets_that_would_not_fit_are_refused(node):
-    answers = fill_settings(node)
-    assert ask(node, "GET", "/")[0] == 200
-    assert answers[0][0] == 200
-    assert answers[-1][0] == 400
-    assert b"give the node more memory" in answers[-1][2]
+def test_the_settings_of_all_buckets_need_not_fit_into_memory():
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
+    policy = json.dumps({"Statement": [deny | {"Resource": "arn:aws:s3:::bucket-0/*"}]}).encode()
+    with limited_memory(256 * MIB) as wrapper, limited_node(wrapper) as node:
+        fill_settings(node)
+        node.kill()
+        node.start()
+        with ThreadPoolExecutor(8) as pool:
+            listings = [pool.submit(ask, node, "GET", "/") for _ in range(16)]
+            assert ask(node, "PUT", "/bucket-0", policy, "policy=")[0] == 204
+            counts = {listing.result()[2].count(b"<Bucket>") for listing in listings}
+        assert counts == {LARGE_BUCKETS}
+        assert node.storectl("replication", "status").returncode == 0
+        assert node.storectl("account", "quota", "root", "--bytes", "1G").returncode == 0
 
 
 def test_the_kernel_ends_commands_rather_than_the_node(node, wrapper):

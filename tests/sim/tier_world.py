@@ -177,13 +177,16 @@ class TierWorld(ClientWorld):
         self.tiers.is_down = self.tiers.corrupts = self.tiers.loses_answers = False
         await super().end_faults()
 
+    async def _read_buckets(self):
+        return [bucket async for bucket in self.store.iterate_buckets()]
+
     async def check(self) -> None:
         """Waits until the tasks are done. Every version must be readable, and nothing else be stored."""
         for _ in range(20):
             await trio.sleep(3)
             found = [
                 (bucket, *pair)
-                for bucket in await with_retries(self.store.list_buckets)
+                for bucket in await with_retries(self._read_buckets)
                 for pair in await with_retries(partial(self.versions, self.store, bucket))
             ]
             problem = await with_retries(partial(self._find_leftovers, found))

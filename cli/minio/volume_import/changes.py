@@ -66,7 +66,7 @@ async def count_external(
     It reports them as stranded. Raises ClusterError.
     """
     count = 0
-    for bucket in await run.node.store.list_buckets():
+    async for bucket in run.node.store.iterate_buckets():
         start: VersionPosition | None = VersionPosition(b"")
         while start is not None:
             # Unlike a listing of the store, this imports nothing.

@@ -7,7 +7,7 @@ from cluster.admin.api import buckets as api
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError, QuorumError
 from cluster.base.ids import DEFAULT_ACCOUNT
-from cluster.objects.model import Bucket, Quota
+from cluster.objects.model import BucketSummary, Quota
 from cluster.objects.quotas.usage import NO_USAGE, Usage, stored_usage
 from cluster.objects.sharing.spaces import read_savings, set_dedup
 
@@ -23,7 +23,9 @@ def quota_fields(quota: Quota | None, usage: Usage | None) -> dict[str, int | No
 
 
 async def add_up_usage(
-    context: AdminContext, buckets: Sequence[Bucket], group_of: Callable[[Bucket], str]
+    context: AdminContext,
+    buckets: Sequence[BucketSummary],
+    group_of: Callable[[BucketSummary], str],
 ) -> Callable[[str], Usage | None]:
     """Adds up the usage of buckets by the name that `group_of` gives each, such as that of its account.
 
@@ -39,7 +41,7 @@ async def add_up_usage(
     return totals.__getitem__
 
 
-async def _find_buckets(context: AdminContext, name: str) -> Sequence[Bucket]:
+async def _find_buckets(context: AdminContext, name: str) -> Sequence[BucketSummary]:
     """Returns the named bucket, or all buckets for an empty name. Raises NotFoundError."""
     store = context.node.store
     return [await store.get_bucket(name)] if name else await store.list_buckets()

@@ -13,7 +13,7 @@ from cluster.healing.row_repair import for_each
 from cluster.healing.settings import healing_ref
 from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.scan import Scanner, Span
-from cluster.objects.model import Bucket
+from cluster.objects.model import BucketSummary
 from cluster.objects.sharing.referrers import add_referrer, hold_open
 from cluster.register.eras import ANY_EPOCH
 from cluster.register.keys import object_row, parts_span
@@ -23,7 +23,7 @@ _PAGE_ROWS = 256
 _AT_ONCE = 32
 
 
-async def restore_referrers(registers: RegisterClient, bucket: Bucket) -> None:
+async def restore_referrers(registers: RegisterClient, bucket: BucketSummary) -> None:
     """Writes the referrer of every reference in a bucket again. Raises UnavailableError; it can then be repeated."""
     stop = parts_span(bucket.bucket_id)[0]  # the part rows follow the object rows
     cursor: RowKey | None = object_row(bucket.bucket_id, b"")

@@ -9,23 +9,26 @@ that is no longer current (ADR 33). To that end a change takes three steps:
 
 The change takes effect in step 3. If it ends earlier, the bucket keeps its content, and each request reads the register
 until the mark is removed.
+
+Nothing limits the number of buckets, and a record can take more than a MiB. So no operation holds all records. A
+listing returns summaries, which have a cache of their own, and only a few records are read or changed at a time.
 """
 
 import contextlib
-import math
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 import attrs
+import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.base.cache import MIB, SizedCache
+from cluster.base.cache import MIB, SizedCache, deep_size
+from cluster.base.capacity import memory_share
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.errors import (
     BucketDeletedError,
-    CatalogFullError,
     ExistsError,
     NotEmptyError,
     NotFoundError,
@@ -35,6 +38,7 @@ from cluster.base.errors import (
     StaleBucketError,
     UnavailableError,
 )
+from cluster.base.fair_budget import FairLocks, fixed_budget, holding
 from cluster.base.ids import BucketId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import run_for_each
@@ -51,8 +55,7 @@ from cluster.objects.buckets.records import (
     scan_buckets,
     write_bucket,
 )
-from cluster.objects.buckets.size_limit import BUCKET_BYTES, CatalogLimit
-from cluster.objects.model import Bucket, Quota, Sharing, Versioning
+from cluster.objects.model import Bucket, BucketSummary, Quota, Sharing, Versioning
 from cluster.objects.record_cache import RecordCache
 from cluster.register.changes import Resubscribe
 from cluster.register.eras import any_revision, next_bucket_epoch, pack_bucket_epoch
@@ -60,9 +63,17 @@ from cluster.register.messages import Fence
 from cluster.register.mutations import Absent, HeadIs
 from cluster.register.records import VersionOutline
 
-_CACHE_BYTES = 64 * MIB
+_CACHE_BYTES = 32 * MIB  # for whole records, and as much for summaries
+_BUCKET_BYTES = 1000  # of a cached record in memory, without its attributes and subscriptions
+_SUMMARY_BYTES = 500
+_PAGE_BUCKETS = 256
+_PAGE_BYTES = MIB  # a page of whole records ends with the one that reaches this size
 MAX_FENCES = 8  # how many consecutive fences one operation retries past
 BUCKETS_AT_ONCE = 32  # are read or changed concurrently by an operation on many
+_LEAST_READS = 4  # of records at a time, in a process with little memory
+_CHANGING_BYTES = (
+    2 * MIB
+)  # of the records that are changed at a time. A change needs about ten times as much.
 _MAX_TRIES = 8
 _MAX_CHANGE_TRIES = 32  # each concurrent change can cost two of them
 _ABANDONED_SECONDS = 60.0  # after this time a lookup removes the mark of an unfinished change
@@ -81,6 +92,14 @@ class _KnownBucket:
     since: float  # Trio's time when the record was read
 
 
+class _KnownSummary(msgspec.Struct, frozen=True, gc=False):
+    """A cached summary, with the version ballot and the size of the record from which it was made."""
+
+    version_ballot: Ballot
+    summary: BucketSummary
+    record_bytes: int
+
+
 class Buckets:
     """The bucket catalog of one process, with a cache that is validated on every use."""
 
@@ -90,16 +109,17 @@ class Buckets:
         runtime: Runtime,
         layout: Callable[[], Layout],
         records: RecordCache | None = None,
-        most_bytes: float = math.inf,
     ) -> None:
-        """`most_bytes` limits the total size of all buckets' records; see CatalogLimit."""
         self._registers = registers
         self._runtime = runtime
         self._layout = layout
         self._records = records or RecordCache(registers.read)
         self._deletions = Deletions(registers)
-        self._size_limit = CatalogLimit(registers, most_bytes)
         self._known: SizedCache[str, _KnownBucket] = SizedCache(_CACHE_BYTES)  # by name
+        self._summaries: SizedCache[str, _KnownSummary] = SizedCache(_CACHE_BYTES)
+        self._reads = fixed_budget(max(_LEAST_READS, int(BUCKETS_AT_ONCE * memory_share())))
+        self._changes = fixed_budget(int(_CHANGING_BYTES * memory_share()))
+        self._change_locks = FairLocks()
         self._observers: list[Callable[[Bucket], None]] = []
         self._era = 0  # an era that began before any later read of a record
 
@@ -133,15 +153,7 @@ class Buckets:
         quota: Quota | None = None,
         creator: str = "",
     ) -> Bucket:
-        """Creates a bucket. Raises ExistsError, CatalogFullError or UnavailableError."""
-        try:
-            await self._size_limit.admit(BUCKET_BYTES + len(attributes))
-        except CatalogFullError:
-            # Clients such as rclone create their bucket before each upload, and go on only if they hear that it exists.
-            with contextlib.suppress(NotFoundError):
-                await self.get(name)
-                raise ExistsError(f"bucket {name} exists") from None
-            raise
+        """Creates a bucket. Raises ExistsError or UnavailableError."""
         record = BucketRecord(
             bucket_id=BucketId(self._runtime.rng.randbytes(16)),
             epoch=1,
@@ -198,7 +210,10 @@ class Buckets:
                     layout_epoch,
                     trio.current_time(),
                 )
-                self._known.put(name, known, BUCKET_BYTES + len(bucket.attributes))
+                size = _estimate_size(bucket)
+                self._known.put(name, known, size)
+                summary = _KnownSummary(version_ballot, _summarize(bucket), size)
+                self._summaries.put(name, summary, _SUMMARY_BYTES)
                 for observer in self._observers:
                     observer(bucket)
                 return bucket
@@ -241,7 +256,7 @@ class Buckets:
         for known in self._known.values():
             observer(known.bucket)
 
-    async def renew(self, bucket: Bucket) -> Bucket:
+    async def renew(self, bucket: BucketSummary) -> Bucket:
         """Looks a bucket up again after a drive refused its epoch or era. Raises NotFoundError("bucket")."""
         self._era = max(self._era, await read_era(self._registers))
         if (known := self._known.get(bucket.name)) is not None:
@@ -255,12 +270,33 @@ class Buckets:
 
     async def list(
         self, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
-    ) -> Sequence[Bucket]:
+    ) -> Sequence[BucketSummary]:
         """Returns up to `limit` buckets, sorted by name, whose names begin with `prefix` and follow `after`.
 
         A scan yields the names and the ballots of their records. Only those that are not cached at that ballot are
         read.
         """
+        summaries: dict[str, BucketSummary] = {}
+
+        async def find(scanned: tuple[str, VersionOutline]) -> None:
+            name, version = scanned
+            known = self._summaries.get(name)
+            if known is not None and known.version_ballot == version.version_ballot:
+                summaries[name] = known.summary
+                return
+            with contextlib.suppress(NotFoundError):
+                summaries[name] = _summarize(await self._read(name, self._layout().epoch))
+
+        while wanted := limit - len(summaries):  # some may have been deleted since the scan
+            names = await scan_buckets(self._registers, prefix=prefix, after=after, limit=wanted)
+            await run_for_each(names, find, BUCKETS_AT_ONCE)
+            if len(names) < wanted:
+                break
+            after, _ = names[-1]
+        return [summaries[name] for name in sorted(summaries)]
+
+    async def read_page(self, after: str) -> Sequence[Bucket]:
+        """Returns about a MiB of the buckets whose names follow `after`, sorted by name, or none if there are none."""
         buckets: dict[str, Bucket] = {}
 
         async def find(scanned: tuple[str, VersionOutline]) -> None:
@@ -270,14 +306,15 @@ class Buckets:
                 buckets[name] = known.bucket
                 return
             with contextlib.suppress(NotFoundError):
-                buckets[name] = await self.get(name)
+                buckets[name] = await self._read(name, self._layout().epoch)
 
-        while wanted := limit - len(buckets):  # some may have been deleted since the scan
-            names = await scan_buckets(self._registers, prefix=prefix, after=after, limit=wanted)
-            await run_for_each(names, find, BUCKETS_AT_ONCE)
-            if len(names) < wanted:
+        while not buckets:  # all of a page may have been deleted since its scan
+            names = await scan_buckets(self._registers, after=after, limit=_PAGE_BUCKETS)
+            if not names:
                 break
-            after, _ = names[-1]
+            page = _first_page(names)
+            await run_for_each(page, find, BUCKETS_AT_ONCE)
+            after, _ = page[-1]
         return [buckets[name] for name in sorted(buckets)]
 
     async def set_versioning(self, bucket: Bucket, versioning: Versioning) -> Bucket:
@@ -330,17 +367,16 @@ class Buckets:
             await self._fence(bucket.name, record)
         return _bucket(bucket.name, record, era)
 
-    async def set_quota(self, bucket: Bucket, quota: Quota | None) -> Bucket:
+    async def set_quota(self, bucket: BucketSummary, quota: Quota | None) -> None:
         """Replaces the quota of a bucket. Raises NotFoundError("bucket"), UnavailableError."""
-        record, era = await self._change_record(bucket, lambda record: replace(record, quota=quota))
-        return _bucket(bucket.name, record, era)
+        await self._change_record(bucket, lambda record: replace(record, quota=quota))
 
     async def set_sharing(self, bucket: Bucket, sharing: Sharing) -> None:
         """Sets where and whether a bucket deduplicates. Raises NotFoundError("bucket"), UnavailableError."""
         await self._change_record(bucket, lambda record: replace(record, sharing=sharing))
 
     async def _change_record(
-        self, bucket: Bucket, change: Callable[[BucketRecord], BucketRecord]
+        self, bucket: BucketSummary, change: Callable[[BucketRecord], BucketRecord]
     ) -> tuple[BucketRecord, int]:
         """Applies `change` to the record of a bucket, in the three steps of this module's docstring.
 
@@ -348,31 +384,36 @@ class Buckets:
         called several times. If it changes nothing, nothing is written.
         """
         name = bucket.name
-        for _ in range(_MAX_CHANGE_TRIES):
-            await self.renew(bucket)  # finishes a deletion that it meets
-            era = self._era
-            record, version_ballot = await self._find(name)
-            if record.bucket_id != bucket.bucket_id or record.deleting:
-                continue  # the next `renew` raises if the bucket is gone
-            # Concurrent changes share one mark, and the first to reach step 3 takes effect.
-            marked = record
-            if not record.changing:
-                marked = replace(record, epoch=record.epoch + 1, changing=True)
-            changed = change(marked)
-            if changed == marked:
-                return record, era
-            await self._size_limit.admit(len(changed.attributes) - len(record.attributes))
-            changed = replace(changed, changing=False)
-            with contextlib.suppress(PreconditionError):  # another request has changed the record
-                if marked is not record:
-                    version_ballot = await write_bucket(
-                        self._registers, name, marked, HeadIs(version_ballot=version_ballot)
+        known = self._summaries.get(name)
+        size = MIB if known is None else known.record_bytes
+        # Without the lock, a client that changes one setting all the time could make every other change fail.
+        async with self._change_locks.holding(name), holding(self._changes, size):
+            for _ in range(_MAX_CHANGE_TRIES):
+                await self.renew(bucket)  # finishes a deletion that it meets
+                era = self._era
+                record, version_ballot = await self._find(name)
+                if record.bucket_id != bucket.bucket_id or record.deleting:
+                    continue  # the next `renew` raises if the bucket is gone
+                # Concurrent changes share one mark, and the first to reach step 3 takes effect.
+                marked = record
+                if not record.changing:
+                    marked = replace(record, epoch=record.epoch + 1, changing=True)
+                changed = change(marked)
+                if changed == marked:
+                    return record, era
+                changed = replace(changed, changing=False)
+                with contextlib.suppress(
+                    PreconditionError
+                ):  # another request has changed the record
+                    if marked is not record:
+                        version_ballot = await write_bucket(
+                            self._registers, name, marked, HeadIs(version_ballot=version_ballot)
+                        )
+                    await self._fence(name, marked)
+                    await write_bucket(
+                        self._registers, name, changed, HeadIs(version_ballot=version_ballot)
                     )
-                await self._fence(name, marked)
-                await write_bucket(
-                    self._registers, name, changed, HeadIs(version_ballot=version_ballot)
-                )
-                return changed, era
+                    return changed, era
         raise UnavailableError(f"bucket {name} is being changed")
 
     async def _fence(self, name: str, record: BucketRecord) -> None:
@@ -430,9 +471,11 @@ class Buckets:
     async def _find(self, name: str) -> tuple[BucketRecord, Ballot]:
         """Reads a bucket's record and its ballot from a quorum. A bucket that is not found leaves the cache."""
         try:
-            return await read_bucket(self._registers, name)
+            async with holding(self._reads):
+                return await read_bucket(self._registers, name)
         except NotFoundError:
             self._known.discard(name)
+            self._summaries.discard(name)
             raise
 
 
@@ -451,3 +494,25 @@ def _bucket(name: str, record: BucketRecord, era: int) -> Bucket:
         sharing=record.sharing,
         subscriptions=record.subscriptions or (),
     )
+
+
+def _summarize(bucket: Bucket) -> BucketSummary:
+    fields = {name: getattr(bucket, name) for name in BucketSummary.__struct_fields__}
+    return BucketSummary(**fields)
+
+
+def _estimate_size(bucket: Bucket) -> int:
+    """Returns about how many bytes a bucket takes in the cache."""
+    return _BUCKET_BYTES + len(bucket.attributes) + deep_size(bucket.subscriptions)
+
+
+def _first_page(
+    names: Sequence[tuple[str, VersionOutline]],
+) -> Sequence[tuple[str, VersionOutline]]:
+    """Returns the first of the scanned buckets, up to the one with which their records reach _PAGE_BYTES."""
+    size = 0
+    for count, (_, version) in enumerate(names, start=1):
+        size += version.size
+        if size >= _PAGE_BYTES:
+            return names[:count]
+    return names

@@ -6,7 +6,7 @@ bytes that it encodes itself.
 """
 
 from cluster.metadata.scan import is_page_due
-from cluster.objects.model.buckets import Bucket, Quota, Sharing, Versioning
+from cluster.objects.model.buckets import Bucket, BucketSummary, Quota, Sharing, Versioning
 from cluster.objects.model.listings import (
     Entry,
     Listing,
@@ -68,6 +68,7 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "AttributesAre",
     "BodySummary",
     "Bucket",
+    "BucketSummary",
     "Cause",
     "ChangeKind",
     "Digest",

@@ -34,21 +34,17 @@ class Sharing(msgspec.Struct, frozen=True, array_like=True):
     is_on: bool = True  # new data is deduplicated
 
 
-class Bucket(msgspec.Struct, frozen=True, kw_only=True):
-    """A snapshot of a bucket's record. `epoch` increases with every fence."""
+class BucketSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """What a listing shows of a bucket. Its size is small and fixed, unlike that of the bucket's settings."""
 
     name: str
     bucket_id: BucketId
-    epoch: int
     created_ms: int
     owner: str
-    attributes: bytes  # opaque to the cluster: S3's bucket settings
     versioning: Versioning = Versioning.UNVERSIONED
     quota: Quota | None = None  # None: no quota applies, not even its account's or creator's
     creator: str = ""  # the user whose quota it counts towards; "" if the account created it
     sharing: Sharing | None = None  # None if the bucket has never deduplicated
-    is_cached: bool = False  # it is a result of Objects.cached_bucket, and may be stale
-    subscriptions: tuple[Subscription, ...] = ()  # to the change feed
 
     @property
     def names_versions(self) -> bool:
@@ -59,3 +55,12 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     def deduplicates(self) -> bool:
         """Whether new data is stored in shared bodies."""
         return self.sharing is not None and self.sharing.is_on
+
+
+class Bucket(BucketSummary, frozen=True, kw_only=True):
+    """A snapshot of a bucket's whole record. `epoch` increases with every fence."""
+
+    epoch: int
+    attributes: bytes  # opaque to the cluster: S3's bucket settings
+    is_cached: bool = False  # it is a result of Objects.cached_bucket, and may be stale
+    subscriptions: tuple[Subscription, ...] = ()  # to the change feed

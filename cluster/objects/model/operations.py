@@ -2,11 +2,11 @@
 
 import math
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Protocol
 
 from cluster.base.ids import UploadId
-from cluster.objects.model.buckets import Bucket, Quota, Versioning
+from cluster.objects.model.buckets import Bucket, BucketSummary, Quota, Versioning
 from cluster.objects.model.listings import (
     Listing,
     PartInfo,
@@ -71,8 +71,15 @@ class Objects(Protocol):
 
     async def list_buckets(
         self, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
-    ) -> Sequence[Bucket]:
+    ) -> Sequence[BucketSummary]:
         """Lists the first `limit` buckets, in order, whose names begin with `prefix` and sort after `after`."""
+        ...
+
+    def iterate_buckets(self) -> AsyncIterator[Bucket]:
+        """Returns an iterator over all buckets with their settings, in order. It need not be closed.
+
+        Do not collect the results, because the settings of all buckets need not fit into memory.
+        """
         ...
 
     async def delete_bucket(self, bucket: Bucket) -> None:

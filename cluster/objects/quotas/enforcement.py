@@ -15,11 +15,12 @@ import msgspec
 import trio
 
 from cluster.base.errors import OverloadedError, QuotaExceededError, UnavailableError
+from cluster.base.fair_budget import FairLocks
 from cluster.base.ids import BucketId, UploadId
 from cluster.metadata.document import Document
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.usage import read_usage
-from cluster.objects.model import Bucket, Quota, Source
+from cluster.objects.model import Bucket, BucketSummary, Quota, Source
 from cluster.objects.quotas.ledger import Ledger, check_quota
 from cluster.objects.quotas.usage import NO_USAGE, Usage, stored_usage, usage_change
 from cluster.register.counts import add_counts
@@ -212,6 +213,7 @@ class Quotas:
         # By bucket, or by account and user.
         self._tallies: dict[BucketId | tuple[str, str | None], _Tally] = {}
         self._pruned_at = -math.inf
+        self._ledger_locks = FairLocks()
 
     @asynccontextmanager
     async def meter(self, bucket: Bucket, source: Source, *, objects: int) -> AsyncIterator[Source]:
@@ -274,16 +276,18 @@ class Quotas:
 
     async def change(self, owner: str, change: Callable[[Ledger], Ledger]) -> Ledger:
         """Updates the ledger of an account, as Document.update does."""
-        ledger = await self._document(owner).update(change)
+        # Without the lock, a client that creates buckets all the time could make every change of a quota fail.
+        async with self._ledger_locks.holding(owner):
+            ledger = await self._document(owner).update(change)
         if owner in self._accounts:
             self._accounts[owner].expires = -math.inf  # the next request reads it
         return ledger
 
-    async def begin(self, owner: str, buckets: Sequence[Bucket]) -> None:
+    async def begin(self, owner: str, buckets: Sequence[BucketSummary]) -> None:
         """Adds buckets to the ledger of their account. Raises UnavailableError."""
         await self.change(owner, lambda ledger: ledger.with_buckets(buckets))
 
-    async def forget(self, owner: str, buckets: Sequence[Bucket]) -> None:
+    async def forget(self, owner: str, buckets: Sequence[BucketSummary]) -> None:
         """Removes buckets from the ledger. If there is no quorum, the entries remain, which is harmless."""
         with suppress(UnavailableError):
             await self.change(owner, lambda ledger: ledger.without(buckets))

@@ -9,7 +9,7 @@ import msgspec
 
 from cluster.base.errors import QuotaExceededError
 from cluster.base.ids import BucketId
-from cluster.objects.model import Bucket, Quota
+from cluster.objects.model import BucketSummary, Quota
 from cluster.objects.quotas.usage import Usage
 
 
@@ -39,7 +39,7 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
         """Returns whether a bucket of this creator counts towards the quota of the account or of that user."""
         return bool(self.quota) or creator in self.users
 
-    def agrees_with(self, bucket: Bucket) -> bool:
+    def agrees_with(self, bucket: BucketSummary) -> bool:
         """Returns whether the record of a bucket and this ledger are consistent with the quotas that apply to it.
 
         A bucket is counted if its `quota` is not None, even if that sets no limit. It must be counted and listed here
@@ -57,12 +57,12 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
             users[name] = quota
         return msgspec.structs.replace(self, users=users)
 
-    def with_buckets(self, buckets: Iterable[Bucket]) -> "Ledger":
+    def with_buckets(self, buckets: Iterable[BucketSummary]) -> "Ledger":
         """Returns the ledger with entries for these buckets."""
         added = {bucket.bucket_id: LedgerEntry(bucket.creator, reserved=(0,)) for bucket in buckets}
         return msgspec.structs.replace(self, buckets=self.buckets | added)
 
-    def without(self, buckets: Iterable[Bucket]) -> "Ledger":
+    def without(self, buckets: Iterable[BucketSummary]) -> "Ledger":
         """Returns the ledger without these buckets."""
         gone = {bucket.bucket_id for bucket in buckets}
         others = {name: entry for name, entry in self.buckets.items() if name not in gone}

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from cluster.metadata.usage import read_usage
 from cluster.objects.context import StoreContext
-from cluster.objects.model import Bucket, Sharing
+from cluster.objects.model import BucketSummary, Sharing
 from cluster.register.shared import SPACE_BYTES, SpacePart
 
 
@@ -27,7 +27,7 @@ class Savings(msgspec.Struct, frozen=True):
         return max(0, self.referenced - self.stored)
 
 
-def find_spaces(bucket: Bucket) -> list[bytes]:
+def find_spaces(bucket: BucketSummary) -> list[bytes]:
     """Returns the spaces whose bodies a bucket may refer to. There are none if it has never deduplicated.
 
     Beside that of the account, these are one for the bucket's creator and one for the bucket itself. Nothing is added
@@ -60,7 +60,9 @@ async def set_dedup(context: StoreContext, name: str, *, is_on: bool) -> None:
     await context.buckets.set_sharing(bucket, replace(sharing, is_on=is_on))
 
 
-async def read_savings(context: StoreContext, buckets: Iterable[Bucket]) -> dict[bytes, Savings]:
+async def read_savings(
+    context: StoreContext, buckets: Iterable[BucketSummary]
+) -> dict[bytes, Savings]:
     """Returns the savings in all spaces of these buckets, by the space of their account. Raises QuorumError."""
     accounts: dict[bytes, bytes] = {}  # the space of the account, for each space
     for bucket in buckets:

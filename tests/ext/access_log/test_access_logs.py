@@ -64,6 +64,13 @@ def losses(store) -> list[AccessLogRecordsLost]:
     return [event for event in store.events if isinstance(event, AccessLogRecordsLost)]
 
 
+async def test_a_request_is_logged_although_its_bucket_has_left_the_cache(store, autojump_clock):
+    store.objects.uncached = {"site"}
+    await store.put("/site/key", b"data")
+    (line,) = await next_lines(store)
+    assert "REST.PUT.OBJECT" in line
+
+
 async def test_the_fields_of_a_record(store, autojump_clock):
     await store.put("/site/a%20b", b"0123456789")
     answer = await store.send(

@@ -407,7 +407,7 @@ async def test_rounds_begin_soon_after_the_start_and_after_each_midnight(autojum
     began = []
 
     class Counting(FakeObjects):
-        async def list_buckets(self):
+        async def list_buckets(self, after):
             began.append(trio.current_time())
             return []
 
@@ -421,7 +421,7 @@ async def test_a_round_that_cannot_list_the_buckets_is_repeated_soon(autojump_cl
     events, began = [], []
 
     class Refusing(FakeObjects):
-        async def list_buckets(self):
+        async def list_buckets(self, after):
             began.append(trio.current_time())
             if len(began) == 1:
                 raise UnavailableError("no quorum")

@@ -20,6 +20,7 @@ from cluster.base.errors import (
 from cluster.base.ids import BucketId, DataId, UploadId
 from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.metadata.commit import refusal_error
+from cluster.objects.buckets.iterator import BucketIterator
 from cluster.objects.listing import position_after
 from cluster.objects.model import (
     BodySummary,
@@ -172,6 +173,9 @@ class FakeObjects:
     ) -> Sequence[Bucket]:
         names = [name for name in sorted(self.buckets) if name.startswith(prefix) and name > after]
         return [self.buckets[name] for name in names[:limit]]
+
+    def iterate_buckets(self) -> BucketIterator:
+        return BucketIterator(lambda after: self.list_buckets(after=after))
 
     async def delete_bucket(self, bucket: Bucket) -> None:
         if any(row[0] == bucket.bucket_id and s.versions for row, s in self.rows.items()):

@@ -41,9 +41,13 @@ def statement(action: str, path: str, principal: object = "*", **more: object) -
 
 
 class Outages(FakeObjects):
-    """A store in which the buckets in `down` have no quorum."""
+    """A store in which the buckets in `down` have no quorum, and those in `uncached` never stay in the cache."""
 
     down: frozenset[str] = frozenset()
+    uncached: frozenset[str] = frozenset()
+
+    def known_bucket(self, name):
+        return None if name in self.uncached else super().known_bucket(name)
 
     async def get_bucket(self, name):
         if name in self.down:

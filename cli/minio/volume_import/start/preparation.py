@@ -75,7 +75,7 @@ class Preparation:
         planners = list(self.planners)
         if run.state.phase is ImportPhase.PREPARING:  # MinIO may have changed since that attempt
             planners.append(_plan_without_identities)
-            for bucket in await node.store.list_buckets():
+            async for bucket in node.store.iterate_buckets():
                 await _discard_bucket(node, bucket)
         await run.save(phase=ImportPhase.PREPARING)
         async with self._open_private_socket() as directory:
