@@ -8,10 +8,11 @@ import os
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, suppress
 from pathlib import Path
 
+from cluster.base.capacity import working_memory_bytes
 from cluster.base.ids import DriveId
 from cluster.engine.index.group_commit import COMMIT_SEQ
 from cluster.engine.index.rows import Batch
@@ -50,7 +51,35 @@ JOURNAL_DUE = "journal_due"
 _NEVER_MS = sys.maxsize
 _STEP_BYTES = 1 << 20  # of the old journal, in one step of a rewrite
 _MAX_BACKLOG = 16_384  # commits that wait for the next step of a rewrite
+_BACKLOG_SHARE = 1 / 4  # of the working memory, for those commits
 _SYNC_BYTES = 16 << 20  # more dirty pages of a rewrite would hold up the commits
+
+
+class _Backlog:
+    """The commits that a rewrite lacks, in order. One thread adds to them while another takes from them."""
+
+    def __init__(self) -> None:
+        self._entries = deque[tuple[int, bytes]]()
+        self._added_bytes = 0
+        self._taken_bytes = 0
+
+    @property
+    def is_too_long(self) -> bool:
+        """Whether the rewrite must be given up, because the commits would take too much memory."""
+        size = self._added_bytes - self._taken_bytes
+        return len(self._entries) > _MAX_BACKLOG or size > working_memory_bytes() * _BACKLOG_SHARE
+
+    def add(self, commit: int, entry: bytes) -> None:
+        """Appends the encoded entry of a commit."""
+        self._added_bytes += len(entry)
+        self._entries.append((commit, entry))
+
+    def take_until(self, commit: int) -> Iterator[bytes]:
+        """Removes and yields the entries up to the commit with this number."""
+        while self._entries and self._entries[0][0] <= commit:
+            _, entry = self._entries.popleft()
+            self._taken_bytes += len(entry)
+            yield entry
 
 
 class RewriteInterruptedError(Exception):
@@ -128,7 +157,7 @@ class Journal:
         self._make_space = make_space
         self._file: _JournalFile | None = None
         self._rewrite: Generator[bool, None, None] | None = None
-        self._backlog: deque[tuple[int, bytes]] | None = None  # the commits that a rewrite lacks
+        self._backlog: _Backlog | None = None
         self._commit = 0  # the last commit of the index
         self._synced = 0  # the last commit that is durable in the file
         self.rewritten_bytes = 0
@@ -244,9 +273,9 @@ class Journal:
         entry = encode_entry(JournalCommit(number, now_ms, batch.changes + notes))
         backlog = self._backlog
         if backlog is not None:
-            backlog.append((number, entry))
+            backlog.add(number, entry)
             # `recheck_garbage` reads two tables, of which the snapshot may have only one.
-            if batch.recheck_garbage or len(backlog) > _MAX_BACKLOG:
+            if batch.recheck_garbage or backlog.is_too_long:
                 self._backlog = None
         if file is None:
             return
@@ -363,7 +392,7 @@ class Journal:
         held back only for the last of them and for the rename.
         """
         path = self._root / NEXT_JOURNAL
-        backlog = deque[tuple[int, bytes]]()
+        backlog = _Backlog()
 
         def catch_up(commit: int) -> None:
             """Appends the waiting commits up to this number, or raises RewriteInterruptedError."""
@@ -371,8 +400,7 @@ class Journal:
                 raise RewriteInterruptedError("the commits have overtaken its rewrite")
             if not is_whole():
                 raise RewriteInterruptedError("a page of the index is being repaired")
-            while backlog and backlog[0][0] <= commit:
-                _, entry = backlog.popleft()
+            for entry in backlog.take_until(commit):
                 new.append(entry)
 
         with ExitStack() as stack, ExitStack() as on_error:
@@ -407,7 +435,7 @@ class Journal:
                 self._sync_name()
 
     def _carry_notes(
-        self, new: _JournalFile, backlog: deque[tuple[int, bytes]], since_ms: int
+        self, new: _JournalFile, backlog: _Backlog, since_ms: int
     ) -> Generator[bool, None, None]:
         """Appends the recent notes of the old file to `new`, and has the commits after them go to `backlog`.
 

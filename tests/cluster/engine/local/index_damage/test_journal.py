@@ -23,6 +23,7 @@ from cluster.engine.index.rows import Batch, HeadRow, ShardRow, pack_bodies
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES, Index
 from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.index_damage.journal import writer
 from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE, wall_ms
 from cluster.engine.local.index_damage.journal.retention import RETENTION_MS, find_deadline
 from cluster.engine.local.index_damage.journal.scrub import JournalScrub
@@ -374,6 +375,17 @@ def test_a_journal_without_an_index_outlasts_a_fault_that_passes(store, knows_co
     overwrite(journal, 0, start)
     with opened(store.root, acknowledged=acknowledged) as directory:
         assert (dump(directory), directory.rollback) == (store.states[-1], "")
+
+
+def test_a_rewrite_is_given_up_before_few_large_commits_fill_the_memory(store, monkeypatch):
+    monkeypatch.setattr(writer, "working_memory_bytes", lambda: 4 << 20)
+    assert store.directory.rewrite_journal()
+    for rowid in 100_001, 100_002:
+        store.commit(Batch(bodies={rowid: bytes(600_000)}))
+    with pytest.raises(RewriteInterruptedError):
+        store.rewrite()
+    store.rewrite()
+    assert store.directory.journal.is_current
 
 
 def test_a_cut_interrupts_the_first_journal(tmp_path):
