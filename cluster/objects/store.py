@@ -184,6 +184,10 @@ class ObjectStore:
         ledger = await self.context.quotas.read(owner)
         return Quota() if ledger.counts_for(creator) else None
 
+    def require_space_for_buckets(self) -> None:
+        """See Objects."""
+        self._buckets.require_free_space()
+
     async def get_bucket(self, name: str) -> Bucket:
         """See Objects."""
         return await self._buckets.get(name)

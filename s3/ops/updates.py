@@ -11,6 +11,8 @@ from s3.protocol.messages import Response
 from s3.protocol.version_ids import version_headers
 from s3.request import Context, Need, S3Request, find_bucket
 
+_ALWAYS_FITTING_BYTES = 4096  # enough for a policy, and for lifecycle rules that free space
+
 
 async def write_settings(
     context: Context,
@@ -20,9 +22,22 @@ async def write_settings(
     *,
     resubscribe: Resubscribe | None = None,
 ) -> Response:
-    """Updates the settings of the request's bucket, and returns an empty response. `change` may be retried."""
+    """Updates the settings of the request's bucket, and returns an empty response. `change` may be retried.
+
+    If the drives are out of space even for metadata, only root may enlarge settings beyond a few KiB. The rest of the
+    reserve must remain for deletions, and for restricting access.
+    """
     bucket = await find_bucket(request)
-    await context.objects.change_bucket(bucket, change_settings(change), resubscribe)
+    grants = request.identity.grants
+    is_root = grants.everything and not grants.limits
+
+    def change_if_it_fits(old: bytes) -> bytes:
+        new = change_settings(change)(old)
+        if not is_root and len(new) > max(len(old), _ALWAYS_FITTING_BYTES):
+            context.objects.require_space_for_buckets()
+        return new
+
+    await context.objects.change_bucket(bucket, change_if_it_fits, resubscribe)
     return Response(status=status)
 
 

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 import trio
 
-from cluster.base.errors import NotFoundError, StorageFullError
+from cluster.base.errors import ExistsError, NotFoundError, StorageFullError
 from cluster.drives.drive import DriveState
 from cluster.objects.model import BodySummary, PartChoice
 from cluster.objects.write import put
@@ -71,8 +71,11 @@ def test_drives_that_are_out_of_space_refuse_new_objects_but_allow_deletions():
         choices = [PartChoice(number=1, etag=part.etag)]
         await store.complete_upload(bucket, uploading, upload, choices, lambda _, __: summary)
         await store.delete(bucket, uploading)
+        with pytest.raises(ExistsError):
+            await store.create_bucket(bucket.name, "me", b"")
         await store.delete_bucket(bucket)
-        await store.create_bucket("other", "me", b"")
+        with pytest.raises(StorageFullError, match="nearly out of space"):
+            await store.create_bucket("other", "me", b"")
 
     run(work)
 

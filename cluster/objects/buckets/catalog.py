@@ -36,6 +36,7 @@ from cluster.base.errors import (
     PreconditionError,
     QuorumError,
     StaleBucketError,
+    StorageFullError,
     UnavailableError,
 )
 from cluster.base.fair_budget import FairLocks, fixed_budget, holding
@@ -43,7 +44,7 @@ from cluster.base.ids import BucketId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import run_for_each
 from cluster.layout.document import Layout
-from cluster.layout.partitions import KeySpace
+from cluster.layout.partitions import SYSTEM, KeySpace
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.objects.buckets.deletion import Deletions
 from cluster.objects.buckets.fence import fence_cover
@@ -119,6 +120,7 @@ class Buckets:
         self._summaries: SizedCache[str, _KnownSummary] = SizedCache(_CACHE_BYTES)
         self._reads = fixed_budget(max(_LEAST_READS, int(BUCKETS_AT_ONCE * memory_share())))
         self._changes = fixed_budget(int(_CHANGING_BYTES * memory_share()))
+        self._summary_locks = FairLocks()
         self._change_locks = FairLocks()
         self._observers: list[Callable[[Bucket], None]] = []
         self._era = 0  # an era that began before any later read of a record
@@ -153,7 +155,15 @@ class Buckets:
         quota: Quota | None = None,
         creator: str = "",
     ) -> Bucket:
-        """Creates a bucket. Raises ExistsError or UnavailableError."""
+        """Creates a bucket. Raises ExistsError, StorageFullError or UnavailableError."""
+        try:
+            self.require_free_space()
+        except StorageFullError:
+            # Clients such as rclone create their bucket before each upload, and go on only if they hear that it exists.
+            with contextlib.suppress(NotFoundError):
+                await self.get(name)
+                raise ExistsError(f"bucket {name} exists") from None
+            raise
         record = BucketRecord(
             bucket_id=BucketId(self._runtime.rng.randbytes(16)),
             epoch=1,
@@ -171,6 +181,10 @@ class Buckets:
         except PreconditionError:
             raise ExistsError(f"bucket {name} exists") from None
         return _bucket(name, record, self._era)
+
+    def require_free_space(self) -> None:
+        """See Objects.require_space_for_buckets."""
+        self._registers.members_of(SYSTEM).require_free_space()
 
     async def get(self, name: str) -> Bucket:
         """Looks up a bucket, linearizably.
@@ -280,12 +294,8 @@ class Buckets:
 
         async def find(scanned: tuple[str, VersionOutline]) -> None:
             name, version = scanned
-            known = self._summaries.get(name)
-            if known is not None and known.version_ballot == version.version_ballot:
-                summaries[name] = known.summary
-                return
             with contextlib.suppress(NotFoundError):
-                summaries[name] = _summarize(await self._read(name, self._layout().epoch))
+                summaries[name] = await self._find_summary(name, version.version_ballot)
 
         while wanted := limit - len(summaries):  # some may have been deleted since the scan
             names = await scan_buckets(self._registers, prefix=prefix, after=after, limit=wanted)
@@ -294,6 +304,17 @@ class Buckets:
                 break
             after, _ = names[-1]
         return [summaries[name] for name in sorted(summaries)]
+
+    async def _find_summary(self, name: str, version_ballot: Ballot) -> BucketSummary:
+        """Returns the summary of the record with this ballot, or of a later one. Raises NotFoundError("bucket")."""
+        known = self._summaries.get(name)
+        if known is not None and known.version_ballot == version_ballot:
+            return known.summary
+        async with self._summary_locks.holding(name):  # concurrent listings read a record only once
+            known = self._summaries.get(name)
+            if known is not None and known.version_ballot == version_ballot:
+                return known.summary
+            return _summarize(await self._read(name, self._layout().epoch))
 
     async def read_page(self, after: str) -> Sequence[Bucket]:
         """Returns about a MiB of the buckets whose names follow `after`, sorted by name, or none if there are none."""

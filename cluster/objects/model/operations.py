@@ -40,7 +40,7 @@ class Objects(Protocol):
         quota: Quota | None = None,
         creator: str = "",
     ) -> Bucket:
-        """Creates a bucket. `quota` should be the result of `first_quota`. Raises ExistsError."""
+        """Creates a bucket. `quota` should be the result of `first_quota`. Raises ExistsError or StorageFullError."""
         ...
 
     async def first_quota(self, owner: str, creator: str) -> Quota | None:
@@ -49,6 +49,10 @@ class Objects(Protocol):
         This is an unlimited Quota if the bucket must be counted for a quota of its account or creator, and otherwise
         None.
         """
+        ...
+
+    def require_space_for_buckets(self) -> None:
+        """Raises StorageFullError if the drives that hold the records of buckets are out of space even for metadata."""
         ...
 
     async def get_bucket(self, name: str) -> Bucket:

@@ -8,6 +8,7 @@ import trio
 from cluster.base.cache import MIB
 from cluster.base.errors import UnavailableError
 from cluster.base.requesters import Requester, on_behalf_of
+from cluster.base.supervision import run_together
 from cluster.objects.buckets import catalog
 from cluster.objects.model import Quota
 from tests.cluster.objects.two_nodes import with_two_nodes
@@ -93,7 +94,8 @@ def test_work_on_all_buckets_holds_only_a_few_large_records(monkeypatch):
         await anext(two.iterate_buckets())
         assert len(reads.rows) == 2
 
-        await two.list_buckets()
+        await run_together(two.list_buckets, two.list_buckets)
+        assert len(reads.rows) == 10
         reads.rows.clear()
         assert len(await two.list_buckets()) == 10
         assert not reads.rows  # although the cache has the settings of only one

@@ -376,7 +376,7 @@ async def test_a_deletion_that_a_reader_refuses_is_reported_as_refused(
 
         async def overtaken(*args: Any) -> Any:
             monkeypatch.undo()
-            (found,) = await elsewhere.list()
+            found = await elsewhere.get("bucket")
             await store.delete(found, b"key")
             await elsewhere.delete(found)
             return await fence_cover(*args)

@@ -16,6 +16,7 @@ from cluster.base.errors import (
     NotFoundError,
     PreconditionError,
     ReplicaDeletedError,
+    StorageFullError,
 )
 from cluster.base.ids import BucketId, DataId, UploadId
 from cluster.base.path_sizes import INLINE_LIMIT
@@ -127,6 +128,7 @@ class FakeObjects:
     bodies: dict[Ballot, bytes] = attrs.field(factory=dict)
     ticks: int = 0
     open_readers: int = 0
+    is_out_of_space: bool = False
 
     def _tick(self) -> Ballot:
         self.ticks += 1
@@ -161,6 +163,10 @@ class FakeObjects:
         if name not in self.buckets:
             raise NotFoundError("bucket", name)
         return self.buckets[name]
+
+    def require_space_for_buckets(self) -> None:
+        if self.is_out_of_space:
+            raise StorageFullError("the drives are nearly out of space even for metadata")
 
     def known_bucket(self, name: str) -> Bucket | None:
         return self.buckets.get(name)
