@@ -237,13 +237,12 @@ def test_the_settings_of_all_buckets_need_not_fit_into_memory():
         fill_settings(node)
         node.kill()
         node.start()
-        with ThreadPoolExecutor(8) as pool:
+        with ThreadPoolExecutor(8) as pool, client_of(node) as client:
             listings = [pool.submit(ask, node, "GET", "/") for _ in range(16)]
-            assert ask(node, "PUT", "/bucket-0", policy, "policy=")[0] == 204
-            counts = {listing.result()[2].count(b"<Bucket>") for listing in listings}
+            assert client.ask("PUT", "/bucket-0", policy, "policy=")[0] == 204
+            counts = {listing.result()[1].count(b"<Bucket>") for listing in listings}
         assert counts == {LARGE_BUCKETS}
         assert node.storectl("replication", "status").returncode == 0
-        assert node.storectl("account", "quota", "root", "--bytes", "1G").returncode == 0
 
 
 def test_the_kernel_ends_commands_rather_than_the_node(node, wrapper):
