@@ -76,6 +76,14 @@ class GatewayReplaced(msgspec.Struct, frozen=True):
     reason: str
 
 
+class GatewayNotStarted(msgspec.Struct, frozen=True):
+    """Event: the process of a gateway cannot be created. The node serves without it, and keeps trying."""
+
+    gateway: int
+    reason: str
+    advice: str = "raise the limit on tasks (pids.max, TasksMax) or memory, or lower node.workers"
+
+
 class GatewayHangs(msgspec.Struct, frozen=True):
     """Event: a gateway does not answer its storage process, and is killed."""
 
@@ -102,11 +110,11 @@ class SupervisorClient:
                 self._sock, [START_GATEWAY.pack(number)], [sock.fileno() for sock in sockets]
             )
 
-    async def wait_for_exit(self) -> tuple[int, int]:
-        """Waits until a gateway exits. Returns its number, and its exit status or negated signal."""
+    async def wait_for_exit(self) -> tuple[int, int, int]:
+        """Waits until a gateway exits. Returns the fields of GATEWAY_EXIT."""
         await trio.lowlevel.wait_readable(self._sock)
-        number, status = GATEWAY_EXIT.unpack(self._sock.recv(GATEWAY_EXIT.size))
-        return number, status
+        number, status, fork_errno = GATEWAY_EXIT.unpack(self._sock.recv(GATEWAY_EXIT.size))
+        return number, status, fork_errno
 
 
 @attrs.define(eq=False)
@@ -228,8 +236,14 @@ class GatewayPool:
         await keep_running(work, task="a gateway", emit=self._runtime.emit)
 
     async def _log_exits(self) -> None:
+        unforked: set[int] = set()  # gateways whose last fork has failed, which is logged only once
         while True:
-            number, status = await self._supervisor.wait_for_exit()
+            number, status, fork_errno = await self._supervisor.wait_for_exit()
+            if not fork_errno:
+                unforked.discard(number)
+            elif number not in unforked:
+                unforked.add(number)
+                self._runtime.emit(GatewayNotStarted(number, os.strerror(fork_errno)))
             if status and not self._is_stopping:
                 _RESTARTS.add()
                 self._runtime.emit(GatewayReplaced(number, describe_exit(status)))

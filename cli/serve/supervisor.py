@@ -26,7 +26,8 @@ _PR_SET_PDEATHSIG = 1  # <linux/prctl.h>
 _PR_SET_NAME = 15
 _MAX_SOCKETS = 253  # per message: Linux's SCM_MAX_FD
 START_GATEWAY = struct.Struct("H")  # the gateway's number; its sockets are attached
-GATEWAY_EXIT = struct.Struct("Hh")  # its number, and its exit status or negated signal
+# Its number, its exit status or negated signal, and the errno if it could not even be forked.
+GATEWAY_EXIT = struct.Struct("HhH")
 
 
 def find_children(node: int) -> dict[str, int]:
@@ -103,9 +104,10 @@ def _start_gateway(
     for pid, former in gateways.items():
         if former == number:
             os.kill(pid, signal.SIGKILL)
-    # If the fork fails, the storage process sees the sockets close, and retries.
-    with suppress(OSError):
+    try:
         gateways[_fork(f"{GATEWAY_NAME}{number}", partial(run, number, sockets))] = number
+    except OSError as error:  # the storage process sees the sockets close, and retries
+        _report_exit(requests, number, fork_errno=error.errno or 0)
     for sock in sockets:
         sock.close()
     return True
@@ -121,8 +123,14 @@ def _reap(storage: int, gateways: dict[int, int], reports: socket.socket) -> int
         if pid == storage:
             return status
         if pid in gateways:
-            with suppress(OSError):  # the report is only used for logging
-                reports.send(GATEWAY_EXIT.pack(gateways.pop(pid), status), socket.MSG_DONTWAIT)
+            _report_exit(reports, gateways.pop(pid), status=status)
+
+
+def _report_exit(
+    reports: socket.socket, number: int, *, status: int = 0, fork_errno: int = 0
+) -> None:
+    with suppress(OSError):  # the report is only used for logging
+        reports.send(GATEWAY_EXIT.pack(number, status, fork_errno), socket.MSG_DONTWAIT)
 
 
 def _catch_signals() -> int:

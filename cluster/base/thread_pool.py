@@ -7,6 +7,7 @@ Unlike with `trio.to_thread`, the work gets no context variables, and cannot use
 import threading
 from collections import OrderedDict
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar
 
 import attrs
@@ -16,6 +17,9 @@ import trio
 from cluster.base.threads import LoopCalls, loop_calls
 
 _T = TypeVar("_T")
+# How a pool without any thread waits for one that another pool of the process returns to Trio's cache.
+_RETRIES = 50
+_RETRY_SECONDS = 0.02
 
 
 @attrs.define(eq=False)
@@ -33,6 +37,7 @@ class ThreadPool:
         self._limit = limit
         self._unfinished: set[_Job] = set()
         self._idle = trio.lowlevel.ParkingLot()
+        self._interruptions = 0
         self._lock = threading.Lock()  # for the next two; never held during a job
         self._queue = OrderedDict[_Job, Callable[[], object]]()
         self._threads = 0
@@ -40,11 +45,15 @@ class ThreadPool:
     async def run(self, work: Callable[[], _T], *, abandon_on_cancel: bool = False) -> _T:
         """Returns the result of `work`, or raises its error. A cancellation withdraws work that has not begun.
 
-        Raises RuntimeError or MemoryError if no thread can be started.
+        Raises RuntimeError or MemoryError if the pool has no thread, and gets none within a second.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
         job = _Job(trio.lowlevel.current_task(), loop_calls())
-        self._submit(job, work)
+        try:
+            self._submit(job, work)
+        except (RuntimeError, MemoryError):
+            if not await self._submit_again(job, work):
+                raise
 
         def abort(_: object) -> trio.lowlevel.Abort:
             if not self._withdraw(job) and not abandon_on_cancel:
@@ -57,6 +66,7 @@ class ThreadPool:
 
     def interrupt(self, make_error: Callable[[], Exception]) -> None:
         """Makes all current calls of `run` raise an error. Work that has begun is left to finish."""
+        self._interruptions += 1
         for job in tuple(self._unfinished):
             self._withdraw(job)
             _wake(job, outcome.Error(make_error()))
@@ -69,7 +79,7 @@ class ThreadPool:
     def _submit(self, job: _Job, work: Callable[[], object]) -> None:
         """Queues a job, and starts a thread unless the limit is reached.
 
-        If no thread can be started, the error is raised, unless a running thread has taken the job meanwhile.
+        If no thread can be started, the job waits for a running one. The error is raised only if there is none.
         """
         self._unfinished.add(job)
         with self._lock:
@@ -82,8 +92,21 @@ class ThreadPool:
         except (RuntimeError, MemoryError):
             with self._lock:
                 self._threads -= 1
-            if self._withdraw(job):
+                has_threads = self._threads > 0
+            if not has_threads and self._withdraw(job):
                 raise
+
+    async def _submit_again(self, job: _Job, work: Callable[[], object]) -> bool:
+        """Retries `_submit` for a while, or until the pool is interrupted. Returns whether it has succeeded."""
+        interruptions = self._interruptions
+        for _ in range(_RETRIES):
+            await trio.sleep(_RETRY_SECONDS)
+            if self._interruptions != interruptions:
+                break
+            with suppress(RuntimeError, MemoryError):
+                self._submit(job, work)
+                return True
+        return False
 
     def _withdraw(self, job: _Job) -> bool:
         """Removes a job unless a thread has taken it, and returns whether it did."""

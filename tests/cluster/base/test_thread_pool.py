@@ -1,5 +1,6 @@
 """The thread pool keeps to its limit and its order, and loses no thread to cancellations."""
 
+import contextlib
 import threading
 from functools import partial
 
@@ -33,6 +34,29 @@ async def test_jobs_beyond_the_limit_wait_and_keep_their_order():
         assert done == []
         first.released.set()
     assert done == [0, 1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("pool_count", [1, 2])
+async def test_a_job_waits_for_a_running_thread_if_no_other_can_be_started(pool_count):
+    pools = [ThreadPool(100) for _ in range(pool_count)]
+    first, done = Blocked(), []
+
+    def work(number):
+        first()
+        done.append(number)
+
+    with contextlib.ExitStack() as stack:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(pools[0].run, first)
+            await first.wait_begun()
+            stack.callback(threading.stack_size, threading.stack_size(1 << 46))
+            for number in range(98):  # more than the idle threads in Trio's cache
+                nursery.start_soon(pools[0].run, partial(work, number))
+            await trio.testing.wait_all_tasks_blocked()
+            nursery.start_soon(pools[-1].run, partial(work, 98))
+            await trio.testing.wait_all_tasks_blocked()
+            first.released.set()
+    assert sorted(done) == list(range(99))
 
 
 async def test_a_cancellation_withdraws_queued_work_and_waits_for_running_work():
