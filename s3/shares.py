@@ -8,7 +8,7 @@ from collections import defaultdict
 
 import trio
 
-from cluster.base.capacity import memory_share
+from cluster.base.capacity import memory_share, working_memory_bytes
 from cluster.base.errors import OverloadedError
 from cluster.base.fair_budget import FairBudget, fixed_budget, holding
 from cluster.base.path_sizes import SMALL_WORK
@@ -33,6 +33,8 @@ MAX_COMPLETIONS = 64
 MAX_DOCUMENT_MEMORY = 32 << 20
 _LEAST_DOCUMENT_MEMORY = 6 << 20  # so that the share of one key holds the largest document
 _FULL_BATCH_BYTES = 2 << 30  # the least memory with which encryption uses its larger batch
+# The working memory for each encrypted upload in progress. Its batch takes an eighth or a quarter of that.
+_ENCRYPTED_UPLOAD_BYTES = 1 << 20
 LARGE_COPIES = 4
 SMALL_COPIES = 16
 _LEAST_SMALL_COPIES = 4
@@ -50,7 +52,7 @@ class Shares:
     """
 
     def __init__(self, memory_bytes: int = _FULL_BATCH_BYTES) -> None:
-        """The limits are lower in a process that may use less than 512 MiB of `memory_bytes`."""
+        """The limits follow the `memory_bytes` that the process may use, most of them only up to 512 MiB."""
         share = memory_share(memory_bytes)
         self.costly_operations = fixed_budget(max(1, int(MAX_COSTLY_OPERATIONS * share)))
         self.deletions = fixed_budget(MAX_DELETIONS)  # the keys on which DeleteObjects is working
@@ -61,7 +63,10 @@ class Shares:
         self.long_parses = fixed_budget(1)
         self.large_copies = fixed_budget(max(1, int(LARGE_COPIES * share)))
         self.small_copies = fixed_budget(max(_LEAST_SMALL_COPIES, int(SMALL_COPIES * share)))
-        self.batch_segments = fit_batch_segments(memory_bytes)
+        # How many segments an upload collects before a thread encrypts them.
+        self.batch_segments = 4 if memory_bytes >= _FULL_BATCH_BYTES else 2
+        working_bytes = working_memory_bytes(memory_bytes)
+        self.encrypted_uploads = fixed_budget(working_bytes // _ENCRYPTED_UPLOAD_BYTES)
         self.tier_copies = defaultdict[str, FairBudget](lambda: fixed_budget(COPIES_PER_TIER))
 
 
@@ -92,11 +97,6 @@ class DocumentMemory:
         if self._requester is not None and self._size:
             self._budget.release(self._requester, self._size)
             self._size = 0
-
-
-def fit_batch_segments(memory_bytes: int) -> int:
-    """Returns how many segments an upload collects before a thread encrypts them, in a process with so much memory."""
-    return 4 if memory_bytes >= _FULL_BATCH_BYTES else 2
 
 
 async def wait_for_turn() -> None:

@@ -69,7 +69,7 @@ class FrontEnd:
         self._log = log
         self._shared = shared
         own_drives = sum(ref.node == core.me for ref in core.layout.all_drives())
-        self._max_connections = min(files_for_clients(own_drives), shared.fitting_connections)
+        self._max_connections = files_for_clients(own_drives)
         extensions = list(extensions)
         context = _make_context(config, core, runtime, extensions, Shares(shared.worker_bytes))
         credentials = Authenticator(core, refusal=refusal)
@@ -136,10 +136,7 @@ class FrontEnd:
         """Returns the limits of the S3 port in this process."""
         most = self._max_connections
         if most < config.max_connections:
-            if most == self._shared.fitting_connections:
-                reason = "the memory limit allows no more"
-            else:
-                reason = "raise the hard limit of open files (ulimit -Hn, LimitNOFILE)"
+            reason = "raise the hard limit of open files (ulimit -Hn, LimitNOFILE)"
             self._log.line("few_connections", most=most, reason=reason)
         return client_limits(config, min(config.max_connections, most))
 

@@ -416,17 +416,13 @@ class _Running:
             s3,
             self._config,
             certificate=self._certificate,
-            limits=self._admin_limits,
+            limits=_admin_limits,
             now=self._runtime.now,
             extensions=self._extensions.values(),
         )
         await nursery.start(self._admin_listener.serve, listeners)
         self._shared.admin_port[0] = bound_port(listeners)
         return _url(self._config, address, listeners)
-
-    def _admin_limits(self, config: Config) -> ServerSettings:
-        most = min(config.admin_max_connections, self._shared.fitting_admin_connections)
-        return client_limits(config, most)
 
     def _find_s3_port(self) -> S3Port:
         assert self._front_end is not None  # it is made before any operation can run
@@ -510,6 +506,10 @@ class _Running:
         return HttpServer(
             handler, ServerSettings(max_connections=_MAX_ADMIN_CONNECTIONS), emit=self._emit
         )
+
+
+def _admin_limits(config: Config) -> ServerSettings:
+    return client_limits(config, config.admin_max_connections)
 
 
 def _import_optional_parts(config: Config) -> None:

@@ -5,28 +5,14 @@ import mmap
 import attrs
 
 from cli.serve.runtime import boot_time_ns
-from cluster.base.capacity import (
-    fitting_workers,
-    memory_bytes,
-    memory_share,
-    usable_cores,
-    working_memory_bytes,
-)
+from cluster.base.capacity import REQUIRED_BYTES, fitting_workers, memory_bytes, usable_cores
 from cluster.base.errors import ConfigError
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.objects.write_counts import COUNTER_BYTES
 from cluster.state.config import BUFFERS_MIB, MIN_BUFFERS_MIB, Config
-from s3.encryption.segments import SEGMENT
 from s3.http.connection_counts import ConnectionCounts
 from s3.http.rate_limits import RateTable
-from s3.shares import fit_batch_segments
 
-_WORKER_BYTES = 256 << 20  # memory per worker under load
-# What a stalled, chunked upload over TLS was measured to hold, apart from its batch of encryption.
-_CONNECTION_BYTES = 384 << 10
-# For caches, buckets, documents, listings, incomplete stripes and the hash of a password. It shrinks with them.
-_BUDGETS_BYTES = 208 << 20
-_LEAST_CONNECTIONS = 64
 _PORT_BYTES = 2
 _BUFFER_SHARE = 1 / 8  # slow uploads can take as much again
 
@@ -40,8 +26,6 @@ class SharedState:
         self.gateways = workers - 1
         self.worker_bytes = memory_bytes() // workers
         self._default_buffer_mib = fit_buffers(self.worker_bytes)
-        self.fitting_connections = workers * fit_connections(self.worker_bytes)
-        self.fitting_admin_connections = self.fitting_connections // 4
         # All processes share one steady clock, so that a gateway that starts while the wall clock is wrong does not
         # carry the error into ballots.
         self.boot_ns = boot_time_ns()
@@ -72,9 +56,9 @@ def choose_workers(config: Config) -> int:
         workers = fitting_workers(usable_cores(), memory)
         while 0 < budget < workers * MIN_BUFFERS_MIB:
             workers -= 1
-    elif workers > 1 and workers * _WORKER_BYTES > memory:
+    elif workers > 1 and workers * REQUIRED_BYTES > memory:
         raise ConfigError(
-            f"node.workers: {workers} workers need {workers * _WORKER_BYTES >> 20} MiB of memory, and this node may "
+            f"node.workers: {workers} workers need {workers * REQUIRED_BYTES >> 20} MiB of memory, and this node may "
             f"use {memory >> 20} MiB"
         )
     elif 0 < budget < workers * MIN_BUFFERS_MIB:
@@ -88,12 +72,3 @@ def fit_buffers(worker_bytes: int) -> int:
     """Returns the default size in MiB of the buffers of a process that may use so much memory."""
     share_mib = int(worker_bytes * _BUFFER_SHARE) >> 20
     return max(MIN_BUFFERS_MIB, min(share_mib, BUFFERS_MIB))
-
-
-def fit_connections(worker_bytes: int) -> int:
-    """Returns how many client connections fit beside the buffers and budgets of a process with so much memory."""
-    buffer_bytes = fit_buffers(worker_bytes) << 20
-    budgets_bytes = int(_BUDGETS_BYTES * memory_share(worker_bytes))
-    spare_bytes = working_memory_bytes(worker_bytes) - buffer_bytes - budgets_bytes
-    connection_bytes = _CONNECTION_BYTES + fit_batch_segments(worker_bytes) * SEGMENT
-    return max(_LEAST_CONNECTIONS, spare_bytes // connection_bytes)

@@ -33,6 +33,7 @@ from cli.serve.runtime import (
 from cli.serve.shared_state import SharedState, choose_workers
 from cli.serve.standard_streams import reserve_standard_streams
 from cli.serve.supervisor import describe_exit, supervise
+from cluster.base.capacity import REQUIRED_BYTES, memory_bytes
 from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drive_lifecycle.start_plan import NO_ANSWER, inspect_directories
@@ -86,6 +87,13 @@ class SettingRemoved(msgspec.Struct, frozen=True):
     advice: str = "it has no effect: delete it from the configuration file"
 
 
+class LowMemory(msgspec.Struct, frozen=True):
+    """Event: the node may use less memory than it needs under load."""
+
+    limit_mib: int
+    advice: str = f"give the node {REQUIRED_BYTES >> 20} MiB, or the kernel may end it under load"
+
+
 def start_node(
     config_file: Path | None,
     flags: Mapping[str, Any],
@@ -122,6 +130,7 @@ def start_node(
         extensions, options = _load_extensions(config, launch, options)
         _read_root_variables(config, has_minio="minio" in extensions)
         _log_events(config, *launch.events)
+        _warn_of_low_memory(config)
         shared = SharedState(choose_workers(config))
         if launch.redirects_browsers and "console" in extensions:
             extensions["console"] = _with_redirect(extensions["console"], config, shared)
@@ -173,6 +182,12 @@ def _load_extensions(
 
         extensions["kubernetes"], options = setup_kubernetes(config, options)
     return extensions, options
+
+
+def _warn_of_low_memory(config: Config) -> None:
+    limit_bytes = memory_bytes()
+    if limit_bytes < REQUIRED_BYTES:
+        _log_events(config, LowMemory(limit_bytes >> 20))
 
 
 def _tune_process() -> None:

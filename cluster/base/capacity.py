@@ -12,6 +12,7 @@ from pathlib import Path
 
 from cluster.base.errors import ConfigError
 
+REQUIRED_BYTES = 256 << 20  # for each worker to serve ordinary clients
 _WORKER_BYTES = 2 << 30  # memory per worker, including page cache
 _MAX_DEFAULT_WORKERS = 16  # for the default: one storage process cannot keep more busy
 _RESIDENT_BYTES = 96 << 20  # of a node at rest, with room for one command
@@ -41,7 +42,7 @@ def working_memory_bytes(limit_bytes: int | None = None) -> int:
 
 
 def memory_share(limit_bytes: int | None = None) -> float:
-    """Returns the factor for a fixed budget. It is 1 from a limit of 512 MiB on, and 1/13 at 128 MiB.
+    """Returns the factor for a fixed budget. It is 1 from a limit of 512 MiB on, and 5/13 at 256 MiB.
 
     The default limit is that of `working_memory_bytes`.
     """

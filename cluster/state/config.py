@@ -210,13 +210,13 @@ class Config:
     max_connections: int = _setting(
         "s3.max_connections",
         4096,
-        "The maximum number of client connections to this node. A low memory limit allows fewer.",
+        "The maximum number of client connections to each worker of this node.",
         least=1,
     )
     max_connections_per_address: int = _setting(
         "s3.max_connections_per_address",
         2048,
-        "The maximum number of client connections from one address.",
+        "The maximum number of client connections from one address to each worker.",
         least=1,
     )
     head_seconds: float = _setting(
@@ -256,7 +256,7 @@ class Config:
     admin_max_connections: int = _setting(
         "admin.max_connections",
         128,
-        "The maximum number of connections to admin.listen. A low memory limit allows fewer.",
+        "The maximum number of connections to admin.listen.",
         least=1,
     )
     metrics_public: bool = _setting(

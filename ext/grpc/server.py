@@ -16,7 +16,7 @@ from cluster.base.supervision import run_isolated
 from cluster.state.config import Config
 from ext.grpc.calls import CallStatus, GrpcCall
 from ext.grpc.exchange import GrpcExchange, decode_message, status_of_error
-from ext.grpc.limits import WINDOW_BYTES, GrpcLimits
+from ext.grpc.limits import MAX_ANONYMOUS_CALLS, MAX_CONNECTIONS, WINDOW_BYTES, GrpcLimits
 from ext.grpc.meters import GRPC_CALLS, GRPC_CALLS_IN_FLIGHT
 from ext.grpc.objects import OBJECT_METHODS
 from ext.grpc.schema import OBJECTS_SERVICE, PROTO
@@ -40,11 +40,10 @@ _HOW_TO_AUTHENTICATE = (
 
 
 class GrpcListening(msgspec.Struct, frozen=True):
-    """Event: the gRPC listener accepts calls, up to the numbers that fit the memory limit."""
+    """Event: the gRPC listener accepts calls, up to the number that fits the memory limit."""
 
     url: str
     calls: int
-    connections: int
 
 
 class GrpcListenerUnencrypted(msgspec.Struct, frozen=True):
@@ -62,10 +61,10 @@ class GrpcServer:
         self._limits = limits
         self._open_calls = 0
         self._authenticator = Authenticator(site.port.core)
-        self._standard = StandardServices(site, limits.anonymous_calls)
+        self._standard = StandardServices(site, MAX_ANONYMOUS_CALLS)
         self._token = trio.lowlevel.current_trio_token()
         self._nursery: trio.Nursery | None = None  # while calls are accepted
-        threads = limits.calls + limits.anonymous_calls + _SPARE_THREADS
+        threads = limits.calls + MAX_ANONYMOUS_CALLS + _SPARE_THREADS
         self._threads = ThreadPoolExecutor(threads, thread_name_prefix="grpc")
         self._server = grpc.server(
             self._threads, options=_options(config, limits), maximum_concurrent_rpcs=threads
@@ -90,9 +89,7 @@ class GrpcServer:
         try:
             async with trio.open_nursery() as self._nursery:
                 self._server.start()
-                site.port.emit(
-                    GrpcListening(self.url, self._limits.calls, self._limits.connections)
-                )
+                site.port.emit(GrpcListening(self.url, self._limits.calls))
                 yield
                 has_stopped = self._server.stop(site.limits().stop_seconds)
                 await trio.to_thread.run_sync(has_stopped.wait, abandon_on_cancel=True)
@@ -228,7 +225,7 @@ def _options(config: Config, limits: GrpcLimits) -> list[tuple[str, int]]:
     """Returns the channel arguments, which grpc/impl/channel_arg_names.h describes."""
     return [
         ("grpc.so_reuseport", 0),  # a second node must not share the port unnoticed
-        ("grpc.max_allowed_incoming_connections", limits.connections),
+        ("grpc.max_allowed_incoming_connections", MAX_CONNECTIONS),
         ("grpc.max_concurrent_streams", limits.streams),
         # Without it, the library refuses a call that replaces one which has ended, but is not freed yet.
         ("grpc.http2.max_deallocating_streams", limits.streams),

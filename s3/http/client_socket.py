@@ -6,11 +6,13 @@ from collections.abc import Sequence
 
 import trio
 
+from cluster.base.capacity import memory_share
 from cluster.base.low_water import wait_for_bytes
+from cluster.transport.tls.stream import RECORD_BYTES
 from s3.http.progress import ClientProgress
 from s3.protocol.messages import BodyError
 
-RECEIVE_BYTES = 64 * 1024
+_PIECE_BYTES = 64 * 1024
 _MAX_BUFFERS = 64  # in one system call
 
 
@@ -23,6 +25,8 @@ class ClientSocket:
 
     def __init__(self, sock: trio.socket.SocketType) -> None:
         self.socket = sock
+        # The most that is read or encrypted at once. A connection keeps a few times as much, even while it is idle.
+        self._piece_bytes = _PIECE_BYTES if memory_share() == 1 else RECORD_BYTES
         self.progress = ClientProgress(sock)
         self._has_yielded = False  # `receive` has just let other tasks run
         self._is_drained = True  # the last read took all that the kernel had
@@ -32,7 +36,7 @@ class ClientSocket:
         return ""
 
     async def receive(self, expected: int = 0) -> bytes:
-        """Returns up to RECEIVE_BYTES, or b"" at the end of the stream. It holds no buffer while it waits."""
+        """Returns up to one piece, or b"" at the end of the stream. It holds no buffer while it waits."""
         # Trio's recv() would first try a read that fails, and add a checkpoint after the one that succeeds.
         while True:
             await self._wait_for_socket(expected)
@@ -103,12 +107,12 @@ class ClientSocket:
     def _read(self) -> bytes | None:
         """Reads what the kernel has. Returns None if that is nothing, and b"" at the end of the stream."""
         try:
-            data = os.read(self.socket.fileno(), RECEIVE_BYTES)
+            data = os.read(self.socket.fileno(), self._piece_bytes)
         except BlockingIOError:
             data = None
         except OSError as error:
             raise connection_lost(error) from error
-        self._is_drained = data is None or len(data) < RECEIVE_BYTES
+        self._is_drained = data is None or len(data) < self._piece_bytes
         return data
 
 

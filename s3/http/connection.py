@@ -122,8 +122,7 @@ class Connection:
         self._begin_phase(busy=True, handling=True)
         response = await self._handler.handle(head, body)
         self._begin_phase(busy=True, handling=False)
-        must_close = response.close or self.closing or self.is_leaving
-        keep = not must_close and body.is_worth_reading and _keeps_alive(head)
+        keep = not response.close and body.is_worth_reading and _keeps_alive(head)
         self.is_download = head.method == "GET" and response.status < 300
         early = self._early
         self._early = None
@@ -131,9 +130,11 @@ class Connection:
         is_complete = False
         try:
             if early is not None and early.has_begun:
-                keep = keep and early.is_chunked
+                # Its head has not announced the end, so `is_leaving` must wait for the next response.
+                keep = keep and early.is_chunked and not self.closing
                 await self._finish_early(early, response)
             else:
+                keep = keep and not self.closing and not self.is_leaving
                 await self._respond(head, response, keep=keep)
             is_complete = True
         except BodyError:
@@ -161,6 +162,10 @@ class Connection:
         elif is_streamed and not self.closing:
             # Megabytes may still be queued, and the kernel would drop them from a closed socket if the client pauses.
             await self._linger(longest=math.inf, quiet=math.inf, most=MAX_HEAD_BYTES)
+
+    def has_bytes_in_transit(self) -> bool:
+        """Returns whether the next request has begun to arrive, or the last response has yet to leave the socket."""
+        return bool(self._pending) or self.progress.has_unread or self.progress.has_unsent
 
     def is_read_abandoned(self) -> bool:
         """Returns whether the handler works on a GET or HEAD whose client has gone."""
@@ -232,7 +237,8 @@ class Connection:
                     "the request head is too large or malformed",
                 )
             data = await self._client.receive()
-            if not data:
+            # The connection may have been closed as idle after this task was woken. A response would then be cut.
+            if not data or self.scope.cancel_called:
                 return None
             if not self.busy:
                 self._begin_phase(busy=True, handling=False)

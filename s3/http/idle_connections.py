@@ -7,6 +7,7 @@ from s3.http.connection import Connection
 from s3.http.connection_counts import ConnectionCounts
 
 _Queue: TypeAlias = OrderedDict[Connection, None]  # the one that has been idle longest comes first
+_MAX_SPARED = 64  # bounds the system calls for one new connection
 
 
 class IdleConnections:
@@ -29,8 +30,8 @@ class IdleConnections:
             if not self._by_group[group]:
                 del self._by_group[group]
 
-    def close_oldest(self, group: str | None = None) -> bool:
-        """Closes the connections that have been idle longest. Returns False if none is idle.
+    def close_oldest(self, group: str | None = None) -> int:
+        """Closes the connections that have been idle longest, and returns their number.
 
         It closes several at once, so that a burst of new clients can be accepted in batches. With `group`, it closes
         only connections from there.
@@ -38,9 +39,15 @@ class IdleConnections:
         queue = self._all if group is None else self._by_group.get(group, OrderedDict())
         wanted = 1 + len(queue) // 32
         closed = 0
-        while queue and closed < wanted:
+        spared: list[Connection] = []
+        while queue and closed < wanted and len(spared) < _MAX_SPARED:
             connection, _ = queue.popitem(last=False)
-            if not connection.scope.cancel_called:  # otherwise its place is already given away
+            if connection.scope.cancel_called:  # its place is already given away
+                continue
+            if connection.has_bytes_in_transit():
+                spared.append(connection)
+            else:
                 connection.scope.cancel()
                 closed += 1
-        return closed > 0
+        queue.update(dict.fromkeys(spared))
+        return closed

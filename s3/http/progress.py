@@ -9,6 +9,8 @@ from typing import Protocol
 
 import trio
 
+_SIOCOUTQNSD = 0x894B  # <linux/sockios.h>
+
 
 class _Socket(Protocol):
     def fileno(self) -> int: ...
@@ -52,8 +54,13 @@ class ClientProgress:
 
     @property
     def has_unsent(self) -> bool:
-        """Whether the socket still holds bytes that the client has not acknowledged."""
-        return _queued_bytes(self._sock) > 0
+        """Whether the socket still holds bytes that it could not send yet."""
+        return _count_queued(self._sock, _SIOCOUTQNSD) > 0
+
+    @property
+    def has_unread(self) -> bool:
+        """Whether the socket holds bytes of the client that the server has not read."""
+        return _count_queued(self._sock, termios.FIONREAD) > 0
 
     def is_too_slow(self, seconds: float, least: int) -> bool:
         """Returns whether the client has transferred fewer than `least` bytes in `seconds` of waiting.
@@ -65,7 +72,7 @@ class ClientProgress:
             return False
         # The send queue may hold megabytes, and accepts more only after a third of it has drained. So progress is
         # measured by the bytes that have left the queue.
-        queued = _queued_bytes(self._sock)
+        queued = _count_queued(self._sock, termios.TIOCOUTQ)
         moved = self._moved + self._queued - queued
         self._moved = 0
         self._queued = queued
@@ -74,9 +81,9 @@ class ClientProgress:
         return moved < least
 
 
-def _queued_bytes(sock: _Socket) -> int:
-    """Returns the number of bytes that the client has not acknowledged, or 0 if the kernel does not report it."""
+def _count_queued(sock: _Socket, request: int) -> int:
+    """Returns the number of bytes that an ioctl of tcp(7) reports, or 0 if the kernel does not support it."""
     with suppress(OSError):
-        answer = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
+        answer = fcntl.ioctl(sock.fileno(), request, bytes(4))
         return int(struct.unpack("i", answer)[0])
     return 0

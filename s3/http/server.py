@@ -4,12 +4,13 @@ Each connection has a task of its own. One more task checks all of them for thei
 whitespace to the clients of long operations.
 
 Several processes may share a port, and their number changes with the load. A process that has too many connections
-answers requests with "Connection: close", so that those clients reconnect to another.
+answers requests with "Connection: close", so that those clients reconnect to another. The limits apply to each process,
+because it can replace only its own idle connections.
 """
 
 import socket
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from urllib.parse import unquote_to_bytes
 
@@ -28,13 +29,12 @@ from s3.http.connection_counts import ConnectionCounts
 from s3.http.guard import HeadError
 from s3.http.idle_connections import IdleConnections
 from s3.http.proxies import TrustedProxies
+from s3.http.tally import Tally
 from s3.http.tls import TlsClientSocket
 from s3.protocol.messages import Handler, RequestHead
 
-_ACCEPTED_AT_ONCE = 32  # before yielding to other tasks
+_ACCEPTED_AT_ONCE = 256  # before yielding to other tasks
 _PATH_SHARE = 3 / 4  # of the connections of an address, which one path may occupy
-# While an address has fewer than this share of its connections, counting its requests is not worth the time.
-_UNCOUNTED_SHARE = 1 / 8
 # How long to wait for a process with fewer connections to accept a new one.
 _YIELD_POLLS = 10
 _YIELD_SECONDS = 0.001
@@ -74,6 +74,13 @@ class ConnectionsRefused(msgspec.Struct, frozen=True):
     open: int
 
 
+class ConnectionsReplaced(msgspec.Struct, frozen=True):
+    """Event: idle connections were closed within the last second to admit new ones, because too many were open."""
+
+    count: int
+    open: int
+
+
 class HttpServer:
     """An HTTP server that passes requests to a handler until `stop` is called."""
 
@@ -106,11 +113,14 @@ class HttpServer:
         self._counts = counts if counts is not None else ConnectionCounts()
         self._counts.clear()  # the process that this one replaces may have counted until it was killed
         self._idle = IdleConnections(self._counts)
+        self._connections_by_group = Tally()
+        self._requests = Tally()  # in progress, by their client, and by their client and path
         self._accepting = trio.CancelScope()
         self._takes_clients = True
         self._paused = trio.lowlevel.ParkingLot()  # where the listeners wait while it takes none
         self._surplus = 0  # connections that have yet to be told to reconnect
         self._refused = 0  # since the last sweep
+        self._replaced = 0  # likewise
         self._no_clients = trio.lowlevel.ParkingLot()  # where the sweep waits while idle
 
     async def serve(
@@ -187,17 +197,12 @@ class HttpServer:
                 for _ in range(_ACCEPTED_AT_ONCE):
                     if self._counts.is_above_average and not is_overdue:
                         break
-                    is_full = self._counts.total >= self._settings.max_connections
-                    if is_full and self._counts.only_others_have_idle:
-                        # This process would have to refuse the client, but another can replace an idle connection.
-                        await trio.sleep(_YIELD_POLLS * _YIELD_SECONDS)
-                        break
                     try:
                         client, _ = waiting.accept()
                     except (BlockingIOError, ConnectionAbortedError):
                         break
                     except OSError:  # out of file descriptors: wait until some are closed
-                        self._idle.close_oldest()
+                        self._replace_idle()
                         await trio.sleep(0.1)
                         break
                     # SocketStream is used only because it sets TCP_NODELAY.
@@ -222,17 +227,15 @@ class HttpServer:
         remote = _peer(sock)
         settings = self._settings
         group = address_group(remote)
-        self._counts.add(group, 1)  # first, so that two processes cannot both take the last slot
-        is_full = self._counts.total > settings.max_connections
-        is_at_limit = self._counts.of_address(group) > settings.max_connections_per_address
+        is_full = len(self._connections) >= settings.max_connections
+        is_at_limit = self._connections_by_group[group] >= settings.max_connections_per_address
         if is_at_limit and remote not in settings.proxies:  # a proxy carries many clients
             is_full = True
-            has_place = self._idle.close_oldest(group)
+            has_place = self._replace_idle(group)
         else:
-            has_place = not is_full or self._idle.close_oldest()
+            has_place = not is_full or self._replace_idle()
         if not has_place:
             self._refused += 1
-            self._counts.add(group, -1)
             sock.close()
             return not is_full
         if self._certificate is None:
@@ -246,38 +249,48 @@ class HttpServer:
         note_idle(connection, is_idle=True)
         connection.closing = self._accepting.cancel_called
         self._connections.add(connection)
+        self._connections_by_group.add(group, 1)
+        self._counts.add(1)
         connections.start_soon(self._run, connection, sock, remote)
         return not is_full
+
+    def _replace_idle(self, group: str | None = None) -> bool:
+        """Closes idle connections, or only those from `group`. Returns whether there were any."""
+        closed = self._idle.close_oldest(group)
+        self._replaced += closed
+        return closed > 0
 
     def _resolve(self, head: RequestHead) -> RequestHead:
         """Reads the setting for each request, so that a reload also applies to open connections."""
         return self._settings.proxies.resolve(head)
 
-    def _admit_request(
-        self, connection: Connection, head: RequestHead
-    ) -> AbstractContextManager[None]:
-        """Returns the context of a request. Raises HeadError if its client or its path has too many in progress.
+    @contextmanager
+    def _admit_request(self, connection: Connection, head: RequestHead) -> Iterator[None]:
+        """Counts a request during the block. Raises HeadError if its client or its path has too many in progress.
 
         Unlike a connection, a request shows the client behind a proxy, and tells apart the presigned URLs that are used
         from one address. The connection of a refused request is idle, so a new one can replace it.
         """
         settings = self._settings
-        counts = self._counts
         if self._on_request is not None:
             self._on_request(connection)
         if self._surplus or connection.requests >= settings.max_requests_per_connection:
             connection.is_leaving = True
             self._surplus = max(0, self._surplus - 1)
         limit = min(settings.max_connections, settings.max_connections_per_address)
-        if counts.total <= _UNCOUNTED_SHARE * limit:
-            return nullcontext()
         if head.remote in settings.proxies:  # the proxy has not named its client
             limit = settings.max_connections
-        client = f"requests of {address_group(head.remote)}"
-        path = f"{client} for {unquote_to_bytes(head.path)!r}"
-        if counts.of_address(client) >= limit or counts.of_address(path) >= _PATH_SHARE * limit:
+        client = address_group(head.remote)
+        path = client, unquote_to_bytes(head.path)
+        if self._requests[client] >= limit or self._requests[path] >= _PATH_SHARE * limit:
             raise HeadError(503, "SlowDown", "too many requests of this client are in progress")
-        return counts.counting_request(client, path)
+        self._requests.add(client, 1)
+        self._requests.add(path, 1)
+        try:
+            yield
+        finally:
+            self._requests.add(client, -1)
+            self._requests.add(path, -1)
 
     async def _run(self, connection: Connection, sock: trio.socket.SocketType, remote: str) -> None:
         """Serves one client. An error ends only its connection."""
@@ -292,7 +305,8 @@ class HttpServer:
             OPEN_CONNECTIONS.add(-count)
             self._connections.discard(connection)
             group = address_group(remote)
-            self._counts.add(group, -1)
+            self._connections_by_group.add(group, -1)
+            self._counts.add(-1)
             if not connection.busy:
                 self._idle.note(group, connection, is_idle=False)
             sock.close()
@@ -306,13 +320,20 @@ class HttpServer:
             settings = self._settings
             now = trio.current_time()
             self._surplus = self._counts.count_surplus()
-            if self._refused:
-                self._emit(ConnectionsRefused(self._refused, open=self._counts.total))
-                self._refused = 0
+            self._report_limits()
             for connection in self._connections:
                 connection.keep_client_waiting(now)
                 connection.excuse(now - due, now)
                 _enforce_time_limits(connection, settings, now)
+
+    def _report_limits(self) -> None:
+        """Logs what the limits have cost since the last call."""
+        if self._refused:
+            self._emit(ConnectionsRefused(self._refused, open=len(self._connections)))
+            self._refused = 0
+        if self._replaced:
+            self._emit(ConnectionsReplaced(self._replaced, open=len(self._connections)))
+            self._replaced = 0
 
 
 def _enforce_time_limits(connection: Connection, settings: ServerSettings, now: float) -> None:

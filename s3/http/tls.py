@@ -11,10 +11,9 @@ from contextlib import suppress
 import trio
 
 from cluster.transport.tls.stream import RECORD_BYTES
-from s3.http.client_socket import RECEIVE_BYTES, ClientSocket, connection_lost
+from s3.http.client_socket import ClientSocket, connection_lost
 from s3.protocol.messages import BodyError
 
-_PIECE_BYTES = 64 * 1024  # of plaintext that is encrypted at once
 _STEPS_PER_CHECKPOINT = 96  # reads of a record or of the socket; a record may hold a single byte
 
 
@@ -52,7 +51,7 @@ class TlsClientSocket(ClientSocket):
         """See ClientSocket."""
         while True:
             await self._wait_for_input(expected)
-            with memoryview(bytearray(RECEIVE_BYTES)) as buffer:
+            with memoryview(bytearray(self._piece_bytes)) as buffer:
                 if (count := self._read_into(buffer)) is not None:
                     self._has_yielded = True
                     return bytes(buffer[:count])
@@ -64,13 +63,13 @@ class TlsClientSocket(ClientSocket):
         count = 0
         for buffer in buffers:
             view = memoryview(buffer)
-            for start in range(0, len(view), _PIECE_BYTES):
+            for start in range(0, len(view), self._piece_bytes):
                 try:
-                    count += self._tls.write(view[start : start + _PIECE_BYTES])
+                    count += self._tls.write(view[start : start + self._piece_bytes])
                 except ssl.SSLError as error:
                     raise connection_lost(error) from error
                 # A small buffer, such as the head of a response, shares a system call with the next one.
-                if self._outgoing.pending > _PIECE_BYTES // 2 and not self._send_records():
+                if self._outgoing.pending > self._piece_bytes // 2 and not self._send_records():
                     return count
         self._send_records()
         return count
@@ -121,10 +120,11 @@ class TlsClientSocket(ClientSocket):
                 self._incoming.write(data)
                 self._has_ended = not data
                 received += len(data)
-                # The second condition bounds the work for records that hold no data.
-                is_last = len(data) < RECEIVE_BYTES or received > 2 * (filled + RECEIVE_BYTES)
+                # This bounds the work for records that hold no data.
+                is_wasteful = received > 2 * (filled + self._piece_bytes)
+                is_last = len(data) < self._piece_bytes or is_wasteful
         # TLS answers some messages itself, such as a request to renegotiate.
-        if not self._send_records() and self._outgoing.pending > _PIECE_BYTES:
+        if not self._send_records() and self._outgoing.pending > self._piece_bytes:
             raise BodyError("the client does not read the answers to its TLS messages")
         return filled if filled or self._has_ended else None
 

@@ -4,14 +4,15 @@ The operations see only plaintext, and the store sees only ciphertext.
 """
 
 import sys
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 
 import attrs
 from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError, DisabledError, NotFoundError
+from cluster.base.fair_budget import MAX_WAIT_SECONDS, holding
 from cluster.objects.model import (
     BodySummary,
     Bucket,
@@ -193,20 +194,23 @@ async def store_object(
         etag = codec.for_store(key, imported_etag or _etag(encryption, secret, summary.etag))
         return replace(summary, etag=etag, attributes=encode(meta))
 
-    version = await context.objects.put(bucket, key, _encrypted(context, put, secret, finish))
+    async with _encrypting(context, put, secret, finish) as encrypted:
+        version = await context.objects.put(bucket, key, encrypted)
     return codec.shown(key, version)
 
 
-async def encrypted_part(
+@asynccontextmanager
+async def encrypting_part(
     context: Context, encryption: Encryption, number: int, put: PutRequest, headers: Headers
-) -> tuple[PutRequest, DigestCipher]:
-    """Returns the request that stores a part, encrypted if its upload is, and the cipher for `part_etag`.
+) -> AsyncIterator[tuple[PutRequest, DigestCipher]]:
+    """Yields the request that stores a part, encrypted if its upload is, and the cipher for `part_etag`.
 
-    Raises S3Error.
+    Raises S3Error or OverloadedError.
     """
     sent = _sent_key(encryption, headers)
     if not encryption.algorithm:
-        return put, NO_CIPHER
+        yield put, NO_CIPHER
+        return
     if sent is not None and sent.md5 != encryption.key_encryption_key:
         raise S3Error(
             "InvalidRequest",
@@ -228,7 +232,8 @@ async def encrypted_part(
             etag=stored_part_etag(encryption, cipher, number, etag), attributes=encode(part)
         )
 
-    return _encrypted(context, put, key, finish), cipher
+    async with _encrypting(context, put, key, finish) as encrypted:
+        yield encrypted, cipher
 
 
 def _etag(encryption: Encryption, key: bytes, md5: str) -> str:
@@ -236,7 +241,14 @@ def _etag(encryption: Encryption, key: bytes, md5: str) -> str:
     return md5 if encryption.algorithm == AES256 else hidden_etag(key, md5)
 
 
-def _encrypted(context: Context, put: PutRequest, key: bytes, finish: Finish) -> PutRequest:
+@asynccontextmanager
+async def _encrypting(
+    context: Context, put: PutRequest, key: bytes, finish: Finish
+) -> AsyncIterator[PutRequest]:
+    """Yields the request that stores the ciphertext, as soon as the process has memory for its batch.
+
+    Like other small bodies, one of a single segment never waits behind large ones. Raises OverloadedError.
+    """
     batch_bytes = context.shares.batch_segments * SEGMENT
     source = _EncryptingSource(context, put.source, put.digests, key, batch_bytes)
 
@@ -245,7 +257,13 @@ def _encrypted(context: Context, put: PutRequest, key: bytes, finish: Finish) ->
         assert put.source.size_hint in {None, source.size}, "the whole plaintext was encrypted"
         return finish(summary, source.size)
 
-    return replace(put, source=source, digests=(), summarize=summarize, is_shareable=False)
+    encrypted = replace(put, source=source, digests=(), summarize=summarize, is_shareable=False)
+    size = put.source.size_hint
+    if size is not None and size <= SEGMENT:
+        yield encrypted
+    else:
+        async with holding(context.shares.encrypted_uploads, seconds=MAX_WAIT_SECONDS):
+            yield encrypted
 
 
 @attrs.define

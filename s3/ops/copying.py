@@ -3,6 +3,7 @@
 import hashlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import NamedTuple
 from urllib.parse import unquote_to_bytes
 
@@ -33,7 +34,7 @@ from s3.objects.causes import CauseName, caused_by
 from s3.objects.encrypted import (
     decrypted,
     digest_cipher,
-    encrypted_part,
+    encrypting_part,
     part_etag,
     store_object,
     with_key,
@@ -475,14 +476,17 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
         response.headers += known_headers
         return response
 
+    encrypting = partial(
+        encrypting_part, context, opened.encryption, number, headers=request.headers
+    )
     put = await whole_part_request(bucket, original, start, stop, opened)
     if put is not None:
-        put, _ = await encrypted_part(context, opened.encryption, number, put, request.headers)
         with suppress(NotShareableError):
-            part = await context.objects.put_part(bucket, request.key, upload, number, put)
+            async with encrypting(put) as (put, _):
+                part = await context.objects.put_part(bucket, request.key, upload, number, put)
             return result(part.etag, decode_part(part.attributes))
     async with _reading(context, original, start, stop) as body:
         put = PutRequest(source=body, digests=digests, summarize=summarize)
-        put, cipher = await encrypted_part(context, opened.encryption, number, put, request.headers)
-        part = await context.objects.put_part(bucket, request.key, upload, number, put)
+        async with encrypting(put) as (put, cipher):
+            part = await context.objects.put_part(bucket, request.key, upload, number, put)
     return result(part_etag(cipher, part), part_with_checksums(hashers.checksum, None))

@@ -24,7 +24,7 @@ from s3.buckets.lifecycle import upload_expiry
 from s3.buckets.ownership import initiator_xml
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
-from s3.objects.encrypted import digest_cipher, encrypted_part, part_etag, part_size, with_key
+from s3.objects.encrypted import digest_cipher, encrypting_part, part_etag, part_size, with_key
 from s3.objects.etags import conceal_conditions, stored_conditions
 from s3.objects.metadata import (
     STANDARD,
@@ -198,8 +198,9 @@ async def upload_part(context: Context, request: S3Request, parsed: UploadPart) 
 
     digests = body.digests if default is None else [*body.digests, default]
     put = PutRequest(source=body, digests=digests, summarize=summarize)
-    put, cipher = await encrypted_part(context, opened.encryption, number, put, request.headers)
-    part = await context.objects.put_part(bucket, request.key, upload, number, put)
+    encrypting = encrypting_part(context, opened.encryption, number, put, request.headers)
+    async with encrypting as (put, cipher):
+        part = await context.objects.put_part(bucket, request.key, upload, number, put)
     headers = [(b"ETag", quoted(part_etag(cipher, part))), *encryption_headers(opened)]
     if stored.checksum:
         headers.append((ALGORITHMS[stored.checksum].header, stored.value.encode()))

@@ -16,7 +16,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
 from cli import exits
 from cluster.base.capacity import memory_bytes
 from cluster.state.config import Config
-from ext.grpc.limits import fit_grpc_limits
+from ext.grpc.limits import MAX_ANONYMOUS_CALLS, fit_grpc_limits
 from tests.e2e.grpc.schema import DESCRIPTOR, run_protoc
 from tests.support.certificates import make_files
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
@@ -93,12 +93,10 @@ def test_tls_the_standard_services_and_a_graceful_stop(tmp_path):
             path = "/grpc.health.v1.Health/Check"
             with contextlib.ExitStack() as stack:
                 calls = []
-                while len(calls) <= LIMITS.anonymous_calls:
+                while len(calls) <= MAX_ANONYMOUS_CALLS:
                     other = stack.enter_context(connect())
                     calls += stack.enter_context(silent_calls(other, path, LIMITS.streams))
-                block_until(
-                    lambda: sum(not call.done() for call in calls) == LIMITS.anonymous_calls
-                )
+                block_until(lambda: sum(not call.done() for call in calls) == MAX_ANONYMOUS_CALLS)
                 assert health_of(channel) == "SERVING"
 
         make_files(tmp_path, "renewed")

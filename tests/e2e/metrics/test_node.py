@@ -272,7 +272,7 @@ def misbehave(node, metrics):
     with contextlib.ExitStack() as stack, metrics.expecting(rises("s3_refused_connections_total")):
 
         def is_refused():
-            for _ in range(30):  # with an unfinished request, a connection is not idle
+            for _ in range(80):  # with an unfinished request, a connection is not idle
                 with contextlib.suppress(OSError):
                     stack.enter_context(target.begin(b"GET / HTTP/1.1\r\n", 60))
             return "ConnectionsRefused" in node.log.read_text()

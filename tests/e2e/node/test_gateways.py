@@ -1,4 +1,4 @@
-"""A node with gateways looks like any other: one port, one status, one log, one stop, and the same limits."""
+"""A node with gateways looks like any other: one port, one status, one log, and one stop."""
 
 import contextlib
 import fcntl
@@ -256,7 +256,7 @@ def start_with_limit(root: Path, setting: str) -> NodeProcess:
 
 
 @pytest.mark.parametrize("setting", ["max_connections", "max_connections_per_address"])
-def test_the_limits_of_connections_hold_for_the_node(tmp_path, setting):
+def test_the_limits_of_connections_hold_for_each_process(tmp_path, setting):
     node = start_with_limit(tmp_path, f"{setting} = 4")
     deadline = time.monotonic() + PATIENCE
 
@@ -266,23 +266,42 @@ def test_the_limits_of_connections_hold_for_the_node(tmp_path, setting):
 
     with contextlib.ExitStack() as stack:
         stack.callback(node.kill)
-        for _ in range(12):
+        for _ in range(20):
             connect()
-        # In a burst, each connection may replace the one before it, which is idle until it is read.
+        # A connection that was accepted before its first bytes may have been replaced instead.
         while "ConnectionsRefused" not in node.log.read_text():
             assert time.monotonic() < deadline
             time.sleep(0.25)
             connect()
-        block_until(lambda: 0 < sum(map(tcp_connections, gateways_of(node))) <= 4)
+        block_until(lambda: 0 < max(map(tcp_connections, gateways_of(node))) <= 4)
 
 
-def test_at_the_limit_a_new_connection_replaces_an_idle_one_of_any_gateway(tmp_path):
+def test_at_the_limit_a_new_connection_replaces_an_idle_one(tmp_path):
     node = start_with_limit(tmp_path, "max_connections = 2")
     with contextlib.ExitStack() as stack:
         stack.callback(node.kill)
         for _ in range(15):
             assert stack.enter_context(client_of(node)).ask("GET", "/-/live")[0] == 200
-            block_until(lambda: sum(map(tcp_connections, gateways_of(node))) <= 2)
+            block_until(lambda: max(map(tcp_connections, gateways_of(node))) <= 2)
+        node.wait_logged("ConnectionsReplaced")
+
+
+def test_the_idle_connections_of_a_quiet_time_keep_no_client_from_the_gateways(tmp_path):
+    settings = {"STORECTL_S3_MAX_CONNECTIONS": "40"}
+    with (
+        running_node(
+            tmp_path, drives=1, arguments=("--workers=3",), settings=settings, stays_quiet=True
+        ) as node,
+        contextlib.ExitStack() as stack,
+    ):
+        for _ in range(20):
+            assert stack.enter_context(client_of(node)).ask("PUT", "/some")[0] == 200
+        start_gateways(node)
+        clients = [stack.enter_context(client_of(node)) for _ in range(30)]
+        uploads = [client.begin("PUT", "/some/key", b"data", 1) for client in clients]
+        for upload in uploads:
+            upload.send(b"ata")
+            assert upload.getresponse().status == 200
 
 
 @pytest.mark.parametrize("end", ["stop", "kill", "kill the storage process"])

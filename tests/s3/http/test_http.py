@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import os
 import re
 import socket
 import ssl
@@ -25,6 +26,7 @@ from s3.http.lingering import linger
 from s3.http.proxies import TrustedProxies
 from s3.http.server import (
     ConnectionsRefused,
+    ConnectionsReplaced,
     HttpServer,
     ServerSettings,
 )
@@ -594,7 +596,7 @@ async def test_a_trusted_proxy_has_no_limit_of_connections_for_its_address(servi
 
 @pytest.mark.parametrize("limit", ["max_connections", "max_connections_per_address"])
 async def test_a_new_connection_replaces_the_one_that_was_idle_longest(serving, limit):
-    async with serving(**{limit: 2}) as (connect, _, _):
+    async with serving(**{limit: 2}, sweep_seconds=0.01) as (connect, _, handler):
         kept = [await connect(), await connect()]
         for stream in (*kept, kept[0]):
             await ask(stream, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
@@ -602,6 +604,65 @@ async def test_a_new_connection_replaces_the_one_that_was_idle_longest(serving, 
         await ask(third, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
         assert await until_closed(kept[1]) == b""
         await ask(kept[0], b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
+        await until(lambda: handler.events)
+        assert [(type(event), event.count) for event in handler.events] == [
+            (ConnectionsReplaced, 1)
+        ]
+
+
+async def test_a_connection_whose_request_has_just_arrived_is_not_replaced():
+    for _ in range(20):  # Trio runs the tasks of one iteration in a random order
+        async with _serving(None, max_connections=1) as (connect, _, _):
+            kept = await connect()
+            await ask(kept, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
+            os.write(
+                kept.socket.fileno(), b"GET /2 HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
+            )
+            with socket.create_connection(kept.socket.getpeername()):
+                assert b"/2" in await until_closed(kept)
+
+
+async def test_a_connection_whose_response_is_still_in_the_socket_is_not_replaced(nursery):
+    handler = Echo()
+    settings = ServerSettings(max_connections=1, sweep_seconds=0.01)
+    server = HttpServer(handler, settings, emit=handler.events.append)
+    listeners = await open_listeners("127.0.0.1", 0)
+    address = "127.0.0.1", bound_port(listeners)
+    await nursery.start(server.serve, listeners)
+    with socket.socket() as kept:
+        kept.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1024)
+        kept.connect(address)
+        kept.sendall(b"PUT /1 HTTP/1.1\r\nHost: h\r\nContent-Length: 8000\r\n\r\n" + bytes(8000))
+        await until(lambda: any(one.requests and not one.busy for one in server._connections))
+        with socket.create_connection(address):
+            await until(lambda: handler.events)
+    assert handler.events == [ConnectionsRefused(1, open=1)]
+
+
+async def test_no_request_begins_on_a_connection_that_was_closed_as_idle():
+    """Its response would be cut at the first checkpoint."""
+    for _ in range(20):
+        async with _serving(None) as (connect, server, handler):
+            kept = await connect()
+            await ask(kept, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
+            os.write(kept.socket.fileno(), b"GET /2 HTTP/1.1\r\nHost: h\r\n\r\n")
+            await trio.lowlevel.checkpoint()
+            server.stop()
+            await until(lambda: not server._connections)
+            assert handler.waiting == 0
+
+
+async def test_a_response_that_has_started_early_keeps_its_connection_for_a_last_request(serving):
+    async with serving(sweep_seconds=0.01) as (connect, server, handler):
+        stream = await connect()
+        handler.gate = trio.Event()
+        await stream.send_all(b"PUT /early HTTP/1.1\r\nHost: h\r\n\r\n")
+        await stream.receive_some()
+        server.take_clients(is_wanted=False)
+        handler.gate.set()
+        await stream.send_all(b"GET /next HTTP/1.1\r\nHost: h\r\n\r\n")
+        last_response = (await until_closed(stream)).partition(b"X-Path: /next")[2]
+        assert b"Connection: close" in last_response
 
 
 async def test_a_new_client_does_not_wait_one_event_loop_tick_for_each_earlier_one():
@@ -643,7 +704,7 @@ async def test_a_burst_of_connections_does_not_exceed_the_limit():
                 stack.enter_context(socket.create_connection(("127.0.0.1", bound_port(listeners))))
             await nursery.start(server.serve, listeners)
             await trio.testing.wait_all_tasks_blocked()
-            total = counts.total
+            total = counts.own
             nursery.cancel_scope.cancel()
     assert total == 4
 
@@ -691,12 +752,15 @@ async def test_the_limit_of_an_address_applies_to_each_client_of_a_trusted_proxy
         )
 
     proxies = TrustedProxies(["127.0.0.1"])
-    async with serving(max_connections_per_address=2, proxies=proxies) as (connect, _, handler):
+    async with serving(max_connections_per_address=8, proxies=proxies) as (connect, _, handler):
         handler.gate = trio.Event()
-        for client, path in (1, 1), (1, 2), (2, 1):
-            await (await connect()).send_all(head(client, path))
-        await until(lambda: handler.waiting == 3)
-        refused, _ = await ask(await connect(), head(1, 3))
+        requests = [*(head(1, path) for path in range(8)), head(2, 1)]
+        for request in requests:
+            await (await connect()).send_all(request)
+            await trio.testing.wait_all_tasks_blocked()
+        await until(lambda: handler.waiting == 9)
+        with trio.fail_after(60):
+            refused, _ = await ask(await connect(), head(1, 8))
         assert refused.status_code == 503
 
 
@@ -726,13 +790,13 @@ async def test_time_spent_in_the_server_does_not_count_against_the_client(servin
 
 def test_a_server_does_not_inherit_the_counts_of_the_process_that_it_replaces():
     counts = ConnectionCounts(2)
-    counts.add("192.0.2.1", 1)
+    counts.add(1)
     former = counts.for_process(1)
-    former.add("192.0.2.1", 1)
+    former.add(1)
     former.clear()  # it was considered hung
-    former.add("192.0.2.1", -1)  # but closed its connection before it was killed
+    former.add(-1)  # but closed its connection before it was killed
     HttpServer(Echo(), emit=[].append, counts=counts.for_process(1))
-    assert (counts.total, counts.of_address("192.0.2.1")) == (1, 1)
+    assert (counts.own, former.own) == (1, 0)
 
 
 async def test_a_server_that_takes_no_clients_answers_once_more_and_leaves_new_ones_waiting(
@@ -766,7 +830,7 @@ def test_a_process_gives_up_connections_only_if_that_evens_them_out(totals, surp
     counts = ConnectionCounts(len(totals))
     for number, total in enumerate(totals):
         counts.for_process(number).set_accepting(is_accepting=True)
-        counts.for_process(number).add("192.0.2.1", total)
+        counts.for_process(number).add(total)
     assert counts.count_surplus() == surplus
 
 

@@ -250,7 +250,7 @@ async def test_a_plaintext_or_silent_client_is_dropped(tmp_path):
                         pass
             world.server.configure(ServerSettings())  # a real handshake may take longer
             assert await ask(await world.connect(), body=b"x") == (200, b"x")
-        assert world.server._counts.total == len(world.server._connections)
+        assert world.server._counts.own == len(world.server._connections)
 
 
 async def test_a_stop_ends_idle_connections_at_once(tmp_path):
