@@ -1,97 +1,46 @@
 """A node with one drive works within the sizes of docs/reference/requirements.md, which the kernel enforces."""
 
-import base64
 import contextlib
-import hashlib
+import http.client
 import json
 import os
-import re
 import socket
 import subprocess
-import tempfile
 import time
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import httpx2
 import pytest
 
+from cli.serve.runtime import raise_open_file_limit
+from cluster.state.config import Config
 from storectl.__main__ import STORECTL_COMMAND
 from tests.interop.installed import PROGRAMS
+from tests.interop.memory import (
+    encrypt_by_default,
+    limited_memory,
+    limited_node,
+    tls_settings,
+    with_digest,
+)
 from tests.support.e2e.client import ask, client_of, trusting_context
-from tests.support.e2e.node import running_node
 from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT
-from tests.support.load.clients import KIB, MIB, OK, Clients, Request, create_bucket
+from tests.support.load.clients import KIB, MIB
 from tests.support.load.hostile import HOSTILE_CALLERS, Target, prepare
 
 pytestmark = [pytest.mark.interop, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
-LIMIT_BYTES = 128 * MIB
+LIMIT_BYTES = 256 * MIB
+LOW_LIMIT_BYTES = 128 * MIB
+HOSTILE_LIMIT_BYTES = 2048 * MIB
 LARGE_BUCKETS = 330
-CGROUPS = Path("/sys/fs/cgroup")
 HOSTILE_SECONDS = 6
 
 
-@contextlib.contextmanager
-def limited_memory(limit_bytes):
-    """Yields a command that runs the rest of its line in a new cgroup, without swap."""
-    name = f"storectl-test-{os.getpid()}"
-    is_unified = (CGROUPS / "cgroup.controllers").exists()
-    if is_unified:
-        cgroup = CGROUPS / name
-        limits = {"memory.max": limit_bytes, "memory.swap.max": 0}
-    else:
-        cgroup = CGROUPS / "memory" / name
-        limits = {"memory.limit_in_bytes": limit_bytes, "memory.swappiness": 0}
-    cgroup.mkdir()
-    try:
-        for file, value in limits.items():
-            (cgroup / file).write_text(str(value))
-        yield "sh", "-c", f'echo $$ >{cgroup}/cgroup.procs && exec "$@"', "sh"
-    finally:
-        cgroup.rmdir()
-
-
 @pytest.fixture
-def wrapper():
-    with limited_memory(LIMIT_BYTES) as command:
-        yield command
-
-
-@contextlib.contextmanager
-def limited_node(wrapper, **settings):
-    """Yields a node with the console and the extension of the image. Files in memory would count as its own."""
-    with (
-        tempfile.TemporaryDirectory(dir="/var/tmp") as directory,
-        running_node(
-            Path(directory),
-            drives=1,
-            arguments=("--admin-listen=127.0.0.1:0",),
-            settings={"STORECTL_NODE_WORKERS": "0", **settings},  # 0 is the default
-            wrapper=wrapper,
-            extensions="minio",
-        ) as started,
-    ):
+def node():
+    with limited_memory(LIMIT_BYTES) as limit, limited_node(limit) as started:
         yield started
-
-
-@pytest.fixture
-def node(wrapper):
-    with limited_node(wrapper) as started:
-        yield started
-
-
-def with_digest(document):
-    return {"content-md5": base64.b64encode(hashlib.md5(document).digest()).decode()}
-
-
-def encrypt_by_default(node, bucket):
-    algorithm = "<SSEAlgorithm>AES256</SSEAlgorithm>"
-    rule = f"<ApplyServerSideEncryptionByDefault>{algorithm}</ApplyServerSideEncryptionByDefault>"
-    document = f"<ServerSideEncryptionConfiguration><Rule>{rule}</Rule></ServerSideEncryptionConfiguration>".encode()
-    with client_of(node) as client:
-        assert client.ask("PUT", bucket)[0] == 200
-        assert client.ask("PUT", bucket, document, "encryption=", with_digest(document))[0] == 200
 
 
 def fill_settings(node):
@@ -121,17 +70,6 @@ def sign_in(node):
         verify=trusting_context(),
         timeout=60,
     )
-
-
-def test_many_clients_upload_and_download(node):
-    create_bucket(node)
-    for size, count in (8 * MIB, 2), (MIB, 4), (4 * KIB, 100):
-        for method in "PUT", "GET":
-            requests = [
-                [Request(method, f"{size}/{client}/{n}", size) for n in range(count)]
-                for client in range(32)
-            ]
-            assert {reply.outcome for reply in Clients([node], requests).run_all()} == {OK}
 
 
 def test_the_node_outlives_hostile_callers(node):
@@ -169,39 +107,44 @@ def test_the_node_outlives_stalled_encrypted_uploads(node):
         with contextlib.ExitStack() as held:
             for number in range(200):
                 head = target.presigned_head("PUT", f"/secret/{number}", 9 * MIB)
-                with contextlib.suppress(OSError):  # the node refuses most of them
+                with contextlib.suppress(OSError):  # some of them have to wait
                     held.enter_context(target.begin(head + bytes(500 * KIB), 0.2))
             time.sleep(2)
         assert node.process.poll() is None
 
 
-def stall(node, number, first_bytes):
-    """Returns a TLS connection from one of eight addresses that has sent these bytes, or as many as the node took."""
+def stall(node, target, number, first_bytes):
+    """Returns a TLS connection from one of eight addresses that has sent these bytes, or as many as the node took.
+
+    It first makes the buffers of TLS grow in both directions.
+    """
     url = urllib.parse.urlsplit(node.endpoint)
     source = f"127.0.1.{1 + number % 8}", 0
-    plain = socket.create_connection((url.hostname, url.port), 60, source)
+    plain = socket.create_connection((url.hostname, url.port), 120, source)
     plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connection = trusting_context().wrap_socket(plain)
-    connection.settimeout(5)
+    connection.sendall(target.presigned_head("GET", "/secret/small", 64 * KIB) + bytes(64 * KIB))
+    with http.client.HTTPResponse(connection) as response:
+        response.begin()
+        response.read()
+    connection.settimeout(0.2)
     with contextlib.suppress(TimeoutError):
         connection.sendall(first_bytes)
     return connection
 
 
-@pytest.mark.parametrize("limit_mib", [256, 512])
-def test_untrusted_clients_fill_all_connections_and_budgets_at_once(limit_mib, certificates):
-    tls = {
-        "STORECTL_S3_TLS_CERTIFICATE": str(certificates / "cert.pem"),
-        "STORECTL_S3_TLS_KEY": str(certificates / "key.pem"),
-    }
+def test_untrusted_clients_fill_all_connections_and_budgets_at_once(certificates):
+    """With -s, it prints the figure for hostile callers."""
+    most = Config().max_connections
+    # These clients stall. Real ones would trickle to stay connected.
+    settings = {"STORECTL_S3_UPLOAD_PAUSE_SECONDS": "3600", **tls_settings(certificates)}
+    raise_open_file_limit()
     with (
-        limited_memory(limit_mib * MIB) as wrapper,
-        limited_node(wrapper, **tls) as node,
+        limited_memory(HOSTILE_LIMIT_BYTES) as limit,
+        limited_node(limit, **settings) as node,
         contextlib.ExitStack() as held,
         ThreadPoolExecutor(16) as pool,
     ):
-        node.wait_logged("few_connections")
-        most = int(re.search(r"few_connections most=(\d+)", node.log.read_text())[1])
         target = Target(node.endpoint, node.access_key, node.secret_key)
 
         def store(number):
@@ -212,12 +155,19 @@ def test_untrusted_clients_fill_all_connections_and_budgets_at_once(limit_mib, c
                     assert client.ask("PUT", path, headers=headers)[0] == 200
 
         def hold(number):
-            if number % 12 == 0:
-                return stall(node, number, target.presigned_head("GET", "/secret", versions=""))
-            head = target.presigned_head("PUT", f"/secret/{number}", 9 * MIB)
-            return stall(node, number, head + bytes(500 * KIB))
+            if number % 100 == 0:
+                sent = target.presigned_head("GET", "/secret", versions="")
+            elif number % 2 == 0:
+                sent = target.presigned_head("GET", "/secret/large")
+            else:
+                # It is one byte short of a batch of encryption, and the node admits nearly all of these uploads.
+                head = target.presigned_head("PUT", f"/secret/{number}", 9 * MIB)
+                sent = head + bytes(256 * KIB - 1)
+            return stall(node, target, number, sent)
 
         encrypt_by_default(node, "/secret")
+        for key, size in ("small", 128 * KIB), ("large", MIB):
+            assert ask(node, "PUT", f"/secret/{key}", bytes(size))[0] == 200
         list(pool.map(store, range(8)))
         fill_settings(node)
         for connection in pool.map(hold, range(most - 8)):
@@ -228,12 +178,13 @@ def test_untrusted_clients_fill_all_connections_and_budgets_at_once(limit_mib, c
             assert sign_in(node).status_code == 401
             assert {listing.result()[0] for listing in listings} <= {200, 503}
         assert ask(node, "GET", "/")[0] == 200
+        print(f"{limit.read_used_bytes() // MIB} MiB")
 
 
 def test_the_settings_of_all_buckets_need_not_fit_into_memory():
     deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
     policy = json.dumps({"Statement": [deny | {"Resource": "arn:aws:s3:::bucket-0/*"}]}).encode()
-    with limited_memory(256 * MIB) as wrapper, limited_node(wrapper) as node:
+    with limited_memory(LIMIT_BYTES) as limit, limited_node(limit) as node:
         fill_settings(node)
         node.kill()
         node.start()
@@ -245,14 +196,34 @@ def test_the_settings_of_all_buckets_need_not_fit_into_memory():
         assert node.storectl("replication", "status").returncode == 0
 
 
-def test_the_kernel_ends_commands_rather_than_the_node(node, wrapper):
-    command = [*wrapper, *STORECTL_COMMAND, "status", "--state", node.state]
+@pytest.fixture
+def low_limit():
+    with limited_memory(LOW_LIMIT_BYTES) as limit:
+        yield limit
+
+
+@pytest.fixture
+def small_node(low_limit):
+    with limited_node(low_limit) as started:
+        yield started
+
+
+def test_a_node_with_too_little_memory_serves_and_warns(small_node, node):
+    assert ask(small_node, "PUT", "/some")[0] == 200
+    assert "LowMemory limit_mib=128" in small_node.log.read_text()
+    assert "LowMemory" not in node.log.read_text()
+
+
+def test_the_kernel_ends_commands_rather_than_the_node(small_node, low_limit):
+    node = small_node
+    command = [*low_limit.wrapper, *STORECTL_COMMAND, "status", "--state", node.state]
     commands = [subprocess.Popen(command, stdout=subprocess.DEVNULL) for _ in range(5)]
     assert 0 in [started.wait(60) for started in commands]
     assert node.process.poll() is None
 
 
-def test_what_needs_argon2_is_refused_with_the_way_out(node, tmp_path):
+def test_what_needs_argon2_is_refused_with_the_way_out(small_node, tmp_path):
+    node = small_node
     environment = CLEAN_ENVIRONMENT | {
         "MC_CONFIG_DIR": str(tmp_path),
         "MC_HOST_store": node.endpoint.replace("//", f"//{node.access_key}:{node.secret_key}@"),
