@@ -2,8 +2,10 @@
 
 A request can last for hours, and the cache may drop its bucket meanwhile. The settings of a bucket can take more than
 a MiB, so a client with many such buckets could otherwise occupy that much with each of its connections. The limit
-applies to each user by itself, so no tenant can keep another from its buckets.
+applies to each user in each account by itself, so no tenant can keep another from its buckets.
 """
+
+from typing import NamedTuple
 
 import attrs
 from msgspec.structs import replace
@@ -18,10 +20,17 @@ from cluster.objects.model import Bucket
 _USER_BYTES = 16 * MIB  # in a process with ample memory
 
 
+class _Holder(NamedTuple):
+    """Who is charged. All unsigned requests are one user, so the owner of the bucket tells their tenants apart."""
+
+    user: str
+    owner: str
+
+
 @attrs.define
 class _SharedCopy:
     attributes: bytes
-    holders: int = 0
+    requests: int = 0
 
 
 class LargeSettings:
@@ -29,27 +38,27 @@ class LargeSettings:
 
     def __init__(self) -> None:
         self._user_limit = _USER_BYTES * memory_share()
-        self._by_user: dict[str, dict[bytes, _SharedCopy]] = {}
+        self._by_holder: dict[_Holder, dict[bytes, _SharedCopy]] = {}
 
-    def acquire(self, user: str, attributes: bytes) -> bytes:
+    def acquire(self, holder: _Holder, attributes: bytes) -> bytes:
         """Returns the shared copy of a bucket's attributes. Raises OverloadedError if the user holds too many."""
-        copies = self._by_user.setdefault(user, {})
+        copies = self._by_holder.setdefault(holder, {})
         if attributes not in copies:
             if sum(map(len, copies)) >= self._user_limit:
                 raise OverloadedError("the caller is using too many buckets with large settings")
             copies[attributes] = _SharedCopy(attributes)
         copy = copies[attributes]
-        copy.holders += 1
+        copy.requests += 1
         return copy.attributes
 
-    def release(self, user: str, attributes: bytes) -> None:
+    def release(self, holder: _Holder, attributes: bytes) -> None:
         """Undoes one call of `acquire`."""
-        copies = self._by_user[user]
-        copies[attributes].holders -= 1
-        if not copies[attributes].holders:
+        copies = self._by_holder[holder]
+        copies[attributes].requests -= 1
+        if not copies[attributes].requests:
             del copies[attributes]
         if not copies:
-            del self._by_user[user]
+            del self._by_holder[holder]
 
 
 class HeldBuckets:
@@ -57,15 +66,15 @@ class HeldBuckets:
 
     def __init__(self, large_settings: LargeSettings) -> None:
         self._large_settings = large_settings
-        self._acquired: list[tuple[str, bytes]] = []  # the user, and the attributes
+        self._acquired: list[tuple[_Holder, bytes]] = []  # with the attributes
         self.by_name: dict[str, Bucket] = {}
 
     def hold(self, bucket: Bucket) -> Bucket:
         """Returns an equal record, which the request must keep instead of this one. Raises OverloadedError."""
         if len(bucket.attributes) > SMALL_WORK:
-            user = current_requester().user
-            attributes = self._large_settings.acquire(user, bucket.attributes)
-            self._acquired.append((user, attributes))
+            holder = _Holder(current_requester().user, bucket.owner)
+            attributes = self._large_settings.acquire(holder, bucket.attributes)
+            self._acquired.append((holder, attributes))
             bucket = replace(bucket, attributes=attributes)
         self.by_name[bucket.name] = bucket
         return bucket

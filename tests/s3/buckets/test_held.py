@@ -10,14 +10,14 @@ from cluster.objects.model import Bucket
 from s3.buckets.held import HeldBuckets, LargeSettings
 
 
-def bucket_with(number, size):
+def bucket_with(number, size, owner="root"):
     attributes = bytes([number]) * size
     return Bucket(
         name=f"b{number}",
         bucket_id=BucketId(bytes(16)),
         epoch=1,
         created_ms=0,
-        owner="root",
+        owner=owner,
         attributes=attributes,
     )
 
@@ -44,3 +44,12 @@ def test_a_user_at_its_limit_keeps_nobody_else_from_a_bucket():
     begin_request(settings, "root", bucket_with(16, MIB))
     requests[0].release()
     begin_request(settings, "ann", bucket_with(16, MIB))
+
+
+def test_the_public_buckets_of_one_account_keep_no_stranger_from_those_of_another():
+    settings = LargeSettings()
+    for number in range(16):
+        begin_request(settings, "anonymous", bucket_with(number, MIB, owner="tenant"))
+    with pytest.raises(OverloadedError):
+        begin_request(settings, "anonymous", bucket_with(16, MIB, owner="tenant"))
+    begin_request(settings, "anonymous", bucket_with(16, MIB))
