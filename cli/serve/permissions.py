@@ -54,7 +54,7 @@ def refuse_planted(state: Path, drives: Sequence[Path]) -> None:
         ConfigError: Another user than root and this one owns the store or its directory, and could have created that.
     """
     marks = _find_marks(state, drives)
-    for path in marks or [find_nearest_existing(state)]:
+    for path in marks or _find_homes(state, drives):
         for entry in _list_foreign_entries(path.absolute()):
             owner = entry.lstat().st_uid
             parent = entry.parent.stat()
@@ -68,9 +68,18 @@ def refuse_planted(state: Path, drives: Sequence[Path]) -> None:
                 )
 
 
+def _find_homes(state: Path, drives: Sequence[Path]) -> list[Path]:
+    """Returns the existing directories in which the files of a new store would be created."""
+    return [
+        find_nearest_existing(state),
+        *call_for_directories(find_nearest_existing, drives).values(),
+    ]
+
+
 def _list_foreign_entries(path: Path) -> list[Path]:
     """Returns those of a path and its parents within its mount that belong neither to root nor to this user."""
-    on_mount = itertools.takewhile(lambda entry: not entry.is_mount(), (path, *path.parents))
+    # Unlike Path.is_mount, this does not take a link to another file system for a mount point.
+    on_mount = itertools.takewhile(lambda entry: not os.path.ismount(entry), (path, *path.parents))
     return [entry for entry in on_mount if entry.lstat().st_uid not in {0, os.geteuid()}]
 
 

@@ -78,6 +78,7 @@ def plant(volume, entry):
         (0o1777, "home/", True),
         (0o1777, "home/state/", True),
         (0o1777, "home/state/node.json", True),
+        (0o1777, "drive/", True),
         (0o1777, "drive/format.json", True),
         (0o777, "home/state/", True),
         (0o777, "home/state/node.json", False),
@@ -96,10 +97,10 @@ def test_what_any_user_could_have_created_is_not_taken_for_the_store(
 
 
 @needs_root
-def test_a_planted_link_is_refused_even_if_it_leads_to_a_directory_of_roots(volume):
+@pytest.mark.parametrize("target", [".", "/proc"], ids=["same file system", "another one"])
+def test_a_planted_link_is_refused_wherever_it_leads(volume, target):
     volume.chmod(0o777)
-    (volume / "target").mkdir()
-    (volume / "state").symlink_to("target")
+    (volume / "state").symlink_to(target)
     os.lchown(volume / "state", USER, USER)
     with pytest.raises(ConfigError, match="every user"):
         refuse_planted(volume / "state", [])
