@@ -31,13 +31,20 @@ async def check_retirement(
     checked, for `as_checked`.
 
     Raises:
-        ConfigError: The other drives lack space or failure domains.
+        ConfigError: The other drives lack space or failure domains, or objects may need an absent replacement.
         UnavailableError: There is no quorum.
     """
     core = node.core
     if lost := core.describe_lost_quorum(SYSTEM):
         raise UnavailableError(f"{lost}, so nothing can be retired. {LAST_RESORT}")
     await core.peers.refresh_drives()
+    absent = _find_absent_replacements(node, drives)
+    if absent and not await core.stop_gate.can_lose(absent):
+        raise ConfigError(
+            f"{what} cannot be retired, because objects that were written after it replaced other disks may need it. "
+            "Put it back, and bring back all other absent drives. If it is lost for good, first delete the objects "
+            "that `storectl heal status` lists as unreadable"
+        )
     inventory = await core.rebalancer.take_inventory()
     inventory = attrs.evolve(inventory, layout=inventory.with_new_drives())
     check = partial(find_shortage, inventory, drives, keeps_tolerance=not force)
@@ -50,6 +57,21 @@ async def check_retirement(
         )
         raise ConfigError(f"{what} cannot be retired. {shortage.describe()}{later}")
     return inventory.layout
+
+
+def _find_absent_replacements(node: Node, drives: Collection[DriveId]) -> set[DriveId]:
+    """Returns those of the drives that are out of service, and whose retirement would undo a replacement (I40).
+
+    Their positions would fall back to the previous drives, which lack the shards that were written meanwhile.
+    """
+    down = node.core.layout_drives.find_down()
+    undone = {
+        position.drive
+        for partition in node.layout.partitions
+        for position in partition.positions
+        if position.previous is not None and position.previous.drive not in down
+    }
+    return undone.intersection(drives, down)
 
 
 def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:

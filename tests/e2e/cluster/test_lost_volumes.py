@@ -11,6 +11,7 @@ import pytest
 from cli import exits
 from cli.client import send_request
 from cluster.admin.api.drives import AddDrive, ListDrives, ReplaceDrive
+from cluster.admin.api.nodes import ListNodes
 from cluster.admin.api.status import GetClusterStatus
 from tests.support.e2e.client import ask
 from tests.support.e2e.cluster import free_port
@@ -426,6 +427,10 @@ def test_old_disks_in_the_place_of_new_ones_cost_no_object_that_needs_those(
     first.storectl("heal", "resume")
     wait_warned(first, "'bucket/late' is unreadable")
     assert "give-up" not in str(first.status()["warnings"])
+    if replace is replace_member:
+        [successor] = [row for row in send_request(first.state, ListNodes()) if not row.is_up]
+        refused = first.storectl("node", "retire", str(successor.node), "--yes", "--no-wait")
+        assert "may need it. Put it back" in " ".join(refused.stderr.split())
     node.kill()
     swap(node, *volumes)
     start(node)
