@@ -29,7 +29,7 @@ class Nodes:
             for _ in range(count)
         ]
         for control in self.controls:
-            nursery.start_soon(control.run, trio.lowlevel.checkpoint)
+            nursery.start_soon(control.run)
 
     async def notify(self, names):
         for control in self.controls if self.is_notified else ():
