@@ -149,7 +149,7 @@ class ReplacingWorld(MovingWorld):
     async def _succeed(self, old, empty, entry):
         """Makes one attempt to take the place of the member `old`. Raises ConfigError if the node has to exit."""
         verdict = succession.judge_succession(old, empty)
-        if isinstance(verdict, succession.Refused):
+        if isinstance(verdict, succession.Denied):
             raise ConfigError(verdict.reason)
         with suppress(JoinPendingError):
             await member.require_dispensable(self.find_seed(), old.node)

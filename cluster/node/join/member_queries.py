@@ -17,7 +17,7 @@ from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
 from cluster.node.core import Core
 from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery, MemberReply
-from cluster.node.join.succession import Refused, judge_identity
+from cluster.node.join.succession import Denied, judge_identity
 from cluster.transport.claims import AskNode
 from cluster.transport.tls.identity import Authority
 
@@ -55,7 +55,7 @@ async def answer_member_query(
     reply = MemberReply(layout.epoch, core.agreement.encoded, running, lost_quorum, refusal="")
     if query.node is not None:
         verdict = judge_identity(layout, running, query.node)
-        if isinstance(verdict, Refused):
+        if isinstance(verdict, Denied):
             reply = replace(reply, refusal=verdict.reason)
         elif query.wants_authority:
             authorities = await core.runtime.offload(list_authorities)

@@ -43,13 +43,13 @@ class Permitted:
 
 
 @attrs.frozen
-class Refused:
+class Denied:
     """The verdict that it must not. `reason` tells the operator why, and names the way out."""
 
     reason: str
 
 
-Verdict: TypeAlias = Permitted | Refused
+Verdict: TypeAlias = Permitted | Denied
 
 
 def find_predecessor(
@@ -75,7 +75,7 @@ def judge_succession(predecessor: NodeEntry, node: EmptyNode) -> Verdict:
     member = f"the member {predecessor.name} at {predecessor.address}"
     recorded = predecessor.mount_depths  # empty if the member has not recorded them
     if (predecessor.name, predecessor.address) != (node.name, node.address):
-        return Refused(
+        return Denied(
             f"this node has no drives, and shares its name or its address with {member}, which does not answer. If it "
             "is that member, mount its disks, and check its paths and its name. If it is an additional node, give it "
             "a name, an address and a state directory of its own. If the disks of that member are lost for good, "
@@ -83,20 +83,20 @@ def judge_succession(predecessor: NodeEntry, node: EmptyNode) -> Verdict:
         )
     if unrecorded := find_unrecorded(node.locations, recorded):
         known = f"had its drives at {', '.join(recorded)}" if recorded else "has recorded no paths"
-        return Refused(
+        return Denied(
             f"there is no drive at {', '.join(map(str, unrecorded))}, and {member} {known}: check the paths, and "
             f"mount the disks. If they are lost for good, {JOIN_AS_NEW}"
         )
     if node.replace_volumes == "empty":
         return Permitted()
     if problem := describe_unmounted(only_directories(node.locations), recorded, node.depths):
-        return Refused(
+        return Denied(
             f"{problem}. If the disks are lost for good, and the directories are to be used as they are, start the "
             "node once with STORECTL_NODE_REPLACE_VOLUMES=empty"
         )
     if node.replace_volumes == "mounted":
         return Permitted()
-    return Refused(
+    return Denied(
         f"all drives of {member} are empty: mount its disks. If they are lost for good, start the node once with "
         "STORECTL_NODE_REPLACE_VOLUMES=mounted, which rebuilds its data in these directories"
     )
@@ -105,9 +105,9 @@ def judge_succession(predecessor: NodeEntry, node: EmptyNode) -> Verdict:
 def judge_identity(layout: Layout, running: Collection[NodeId], node: NodeId) -> Verdict:
     """Decides whether a process with only the drives or only the state directory of `node` may act as that member."""
     if node not in layout.members:
-        return Refused(EXCLUDED if node in layout.given_up_nodes else REMOVED)
+        return Denied(EXCLUDED if node in layout.given_up_nodes else REMOVED)
     if node in running:
-        return Refused(
+        return Denied(
             f"node {name_of(layout, node)} is running, so this one was started on a copy of its volumes. If it is to "
             "replace the original, stop that for good first. To add a node, give it empty volumes"
         )
