@@ -47,7 +47,9 @@ class Verdicts:
         """Returns why the pods cannot be evicted in turn, or "" if they can."""
         members = {member.name for member in self._core.layout.nodes}
         for pod in pods:
-            if pod.is_leaving or not pod.is_ready:
+            if pod.is_leaving:
+                return f"{pod.name} is terminating or missing"
+            if not pod.is_ready:
                 return f"{pod.name} is not ready"
             if pod.name not in members:
                 return f"{pod.name} is not a member of the cluster"
