@@ -74,6 +74,9 @@ class Release:
         volume = block_until(lambda: self.get(path)["spec"].get("volumeName"))
         return run(f"kubectl get pv {volume} --output jsonpath={{.spec.local.path}}")
 
+    def fail_disk(self, claim: str) -> None:
+        run(f"xfs_io -x -c shutdown {self.find_disk(claim)}")  # ext4 has the same ioctl
+
     def storectl(self, pod: int, arguments: str) -> str:
         return run(f"kubectl exec {self.name}-{pod} -- storectl {arguments}")
 

@@ -1,21 +1,20 @@
-"""A deleted pod stays while the store needs it, and there is always a way to end it."""
+"""A deleted pod that the store needs waits for a limited time, unless a drain may want its machine."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
-
+from tests.kubernetes.release import WITH_ZONES
 from tests.support.kubernetes.programs import PATIENCE_SECONDS, attempt, run
 
-# Longer than any time that a pod waits for: stop.waitSeconds as it is set here, and the watch for an eviction.
-HOLD_SECONDS = 40
+HOLD_SECONDS = 20  # several rounds of a pod's checks
 IMPATIENT = "--set stop.waitSeconds=1"
+PATIENT = f"--set stop.waitSeconds={10 * PATIENCE_SECONDS}"
 STOP_ANYWAY = "kubectl exec storectl-{} -- sh -c 'kill -INT 1'"
 
 
-def assert_held(release, pod):
-    """Asserts that a pod which is being deleted keeps running."""
-    release.wait(lambda: "This pod stays" in release.read_log(pod))
+def assert_held(release, pod, reason):
+    """Asserts that a pod which is being deleted keeps running beyond its time limit."""
+    release.wait(lambda: f"This pod stays longer, because {reason}" in release.read_log(pod))
     time.sleep(HOLD_SECONDS)
     assert "deletionTimestamp" in release.pod(pod)["metadata"]
     assert "This pod stops" not in release.read_log(pod)
@@ -28,8 +27,8 @@ def end_pod(release, pod, command):
     release.wait(lambda: release.read_uid(pod) != uid)
 
 
-def drain(machine):
-    run(f"kubectl drain {machine} --delete-emptydir-data --timeout={PATIENCE_SECONDS}s")
+def drain(machine, options=""):
+    run(f"kubectl drain {machine} --delete-emptydir-data --timeout={PATIENCE_SECONDS}s {options}")
 
 
 def find_node_process(release, pod):
@@ -37,7 +36,7 @@ def find_node_process(release, pod):
     return attempt(f"pgrep --oldest --full '{pattern}'").stdout.strip()
 
 
-def test_pods_are_updated_and_deleted_while_a_drain_waits_for_a_replacement(kubernetes, release):
+def test_an_update_does_not_end_a_drain_that_waits_for_a_replacement(kubernetes, release):
     bucket = release.start(IMPATIENT)
     first, second = (release.pod(pod)["spec"]["nodeName"] for pod in (0, 2))
     release.storectl(1, "heal pause")
@@ -49,14 +48,16 @@ def test_pods_are_updated_and_deleted_while_a_drain_waits_for_a_replacement(kube
         try:
             with bucket.in_use():
                 release.upgrade("--set podAnnotations.team=a")
-                run("kubectl delete pod storectl-1 --wait=false")
-                assert_held(release, 2)
-                assert "This pod stops" not in release.read_log(1)
+                assert_held(release, 2, "a drain has evicted it")
+            assert "waiting: " in release.read_log(2)
+            assert "SetMaintenance" not in release.read_log(2)
+            status = release.storectl(1, "cluster status --json || true")
+            assert "storectl-2 is terminating" in status
 
             # A node that crashes is started again, although its pod has no rights to the API server any more.
             run("kubectl delete rolebinding storectl")
             run(f"kill -KILL {find_node_process(release, 2)}")
-            assert_held(release, 2)
+            assert_held(release, 2, "it cannot ask the API server")
             release.upgrade("")
             assert not second_drain.done()
             bucket.verify()
@@ -69,24 +70,77 @@ def test_pods_are_updated_and_deleted_while_a_drain_waits_for_a_replacement(kube
     bucket.verify()
 
 
-def test_scaling_down_and_a_node_that_hangs_end_no_pod_that_is_needed(release):
+def test_a_cordon_holds_a_pod_that_may_read_its_machine(release):
+    bucket = release.start(f"{IMPATIENT} {WITH_ZONES} --set replicas=2")
+    machine = release.pod(0)["spec"]["nodeName"]
+    with ThreadPoolExecutor(1) as pool:
+        deleting_drain = pool.submit(drain, machine, "--disable-eviction")
+        try:
+            assert_held(release, 0, "its machine is cordoned")
+        finally:
+            run(f"kubectl uncordon {machine}")
+        deleting_drain.result()
+    release.wait_ready()
+    bucket.verify()
+
+
+def test_a_rollback_ends_although_a_pod_lacks_its_image(release):
+    """Kubernetes deletes pod 2 first, which the store needs until pod 1 has been corrected."""
     bucket = release.start(IMPATIENT)
+    release.upgrade("--set podAnnotations.team=a")
+    release.wait_ready()
+    run("kubectl set image pod/storectl-1 storectl=localhost/missing")
+    release.wait(lambda: release.list_ready() == {0, 2})
+    run("helm rollback storectl")
+    release.wait_ready()
+    bucket.verify()
+
+
+def test_the_guide_replaces_two_failed_disks(release):
+    bucket = release.start(IMPATIENT)
+    for pod in 0, 1:
+        release.fail_disk(f"drive1-storectl-{pod}")
+    release.wait(lambda: release.storectl(2, "drive list").count(" active") == 4)
+    for pod in 0, 1:
+        run(f"kubectl delete pvc drive1-storectl-{pod} --wait=false")
+        end_pod(release, pod, f"kubectl delete pod storectl-{pod} --wait=false")
+        release.wait_ready()
+    release.wait_evictable(0, 1, 2)
+    bucket.verify()
+
+
+def test_the_pods_return_when_their_stateful_set_is_made_again(release):
+    bucket = release.start(IMPATIENT)
+    former = {release.read_uid(pod) for pod in range(3)}
+    run("kubectl delete statefulset storectl")
+    release.wait(lambda: former.isdisjoint(map(release.read_uid, range(3))))
+    release.upgrade("")
+    release.wait_ready()
+    bucket.verify()
+
+
+def test_a_pod_whose_node_hangs_is_replaced(release):
+    bucket = release.start(f"{IMPATIENT} --set replicas=1")
+    run(f"kill -STOP {find_node_process(release, 0)}")
+    end_pod(release, 0, "kubectl delete pod storectl-0 --wait=false")
+    release.wait_ready()
+    bucket.verify()
+
+
+def test_lowering_the_replicas_ends_no_pod_that_is_needed(release):
+    """The surplus pods lose the right to read themselves, so they would not notice a drain."""
+    bucket = release.start()
     release.upgrade("--set replicas=1")
     release.wait(lambda: None in {release.read_uid(1), release.read_uid(2)})
     needed = 1 if release.pod(1) else 2
-    process = find_node_process(release, needed)
-    run(f"kill -STOP {process}")
-    assert_held(release, needed)
-    run(f"kill -CONT {process}")
-    uid = release.read_uid(needed)
-    release.upgrade("--set replicas=3")
-    release.wait(lambda: release.read_uid(needed) != uid)
+    assert_held(release, needed, "it cannot ask the API server")
+    end_pod(release, needed, "helm rollback storectl")
     release.wait_ready()
     bucket.verify()
 
 
 def test_an_operator_ends_the_pods_of_a_store_without_a_quorum(release):
-    bucket = release.start()
+    bucket = release.start(PATIENT)
     release.upgrade("--set 'idle={0,1}'")
     release.delete_pod(0)
     release.delete_pod(1)
@@ -132,7 +186,7 @@ def test_a_pod_without_a_node_is_drained_if_the_store_can_spare_it(release):
 
 
 def test_a_single_pod_is_updated_but_does_not_follow_a_drain(release):
-    bucket = release.start(f"{IMPATIENT} --set replicas=1")
+    bucket = release.start(f"{PATIENT} --set replicas=1")
     release.upgrade("--set podAnnotations.team=a")
     release.wait_ready()
     machine = release.pod(0)["spec"]["nodeName"]
@@ -140,7 +194,7 @@ def test_a_single_pod_is_updated_but_does_not_follow_a_drain(release):
         waiting_drain = pool.submit(drain, machine)
         try:
             release.upgrade("--set podAnnotations.team=b")
-            assert_held(release, 0)
+            assert_held(release, 0, "a drain has evicted it")
             assert not waiting_drain.done()
             bucket.verify()
         finally:
@@ -161,10 +215,25 @@ def test_a_single_pod_is_installed_again_at_once(release):
     release.connect().verify(bucket)
 
 
-@pytest.mark.parametrize(
-    "command", ["helm uninstall storectl", "kubectl delete namespace {} --wait=false"]
-)
-def test_all_pods_end_with_their_release(release, command):
-    release.start()
-    run(command.format(release.namespace))
+def test_all_pods_end_with_their_release(release):
+    release.start(PATIENT)
+    run("helm uninstall storectl")
+    release.wait(lambda: not release.get("pods")["items"])
+
+
+def test_all_pods_end_with_their_release_although_they_cannot_reach_the_api_server(release):
+    release.start(PATIENT)
+    addresses = ",".join(release.pod(pod)["status"]["podIP"] for pod in range(3))
+    rule = f"INPUT --source {addresses} --protocol tcp --dport 6443 --jump DROP"
+    run(f"iptables --wait --insert {rule}")
+    try:
+        run("helm uninstall storectl")
+        release.wait(lambda: not release.get("pods")["items"])
+    finally:
+        run(f"iptables --wait --delete {rule}")
+
+
+def test_all_pods_end_with_their_namespace(release):
+    release.start(IMPATIENT)
+    run(f"kubectl delete namespace {release.namespace} --wait=false")
     release.wait(lambda: not release.get("pods")["items"])

@@ -12,10 +12,6 @@ BUDGETS = (
 )
 
 
-def fail_disk(release, claim):
-    run(f"xfs_io -x -c shutdown {release.find_disk(claim)}")  # ext4 has the same ioctl
-
-
 def test_only_the_new_pod_can_be_evicted_during_its_rebuild(release):
     def holds_the_others():
         evictable = release.list_evictable()
@@ -40,7 +36,7 @@ def test_only_the_new_pod_can_be_evicted_during_its_rebuild(release):
 def test_a_failed_drive_closes_the_budget_and_all_pods_keep_serving(release):
     with release.start().in_use():
         release.wait(lambda: run(BUDGETS) == "storectl 3 1,storectl-needed 0 0,")
-        fail_disk(release, "drive1-storectl-1")
+        release.fail_disk("drive1-storectl-1")
         release.wait_evictable(1)
         release.wait(lambda: run(BUDGETS) == "storectl 0 0,storectl-needed 3 0,")
         assert release.list_ready() == {0, 1, 2}
@@ -78,7 +74,7 @@ def test_guards_without_the_api_server_close_the_budget_by_readiness(release):
     release.wait_evictable(0, 1, 2)
     run("kubectl delete rolebinding storectl")
     with bucket.in_use():
-        fail_disk(release, "drive1-storectl-1")
+        release.fail_disk("drive1-storectl-1")
         release.wait(lambda: (release.list_evictable(), release.list_ready()) == ({1}, {0, 2}))
         assert release.pod(0)["metadata"]["labels"]["storectl/evictable"] == "in-turn"
         run(

@@ -3,6 +3,8 @@
 from tests.kubernetes.release import WITH_ZONES
 from tests.support.kubernetes.programs import PATIENCE_SECONDS, run
 
+PAST_A_DEAD_MACHINE = "--delete-emptydir-data --grace-period=1 --skip-wait-for-delete-timeout=10"
+
 
 def test_all_machines_are_replaced_in_turn(kubernetes, release):
     with release.start(WITH_ZONES).in_use():
@@ -24,6 +26,7 @@ def test_a_machine_dies(kubernetes, release):
             release.wait_evictable(0)
             assert release.list_ready() == {0, 1, 2}, "the guards notice it before Kubernetes"
             release.wait(lambda: release.list_ready() == {1, 2})
+            run(f"kubectl drain {machine} {PAST_A_DEAD_MACHINE} --timeout={PATIENCE_SECONDS}s")
         finally:
             kubernetes.machines.replace(machine)
         release.wait_evictable(0, 1, 2)

@@ -74,7 +74,7 @@ initContainers: []
 idle: []
 
 podDisruptionBudget:
-  # The guard: whether a pod that the store needs stays, if it is evicted or deleted. Without that, replacing machines
+  # The guard: whether a pod that the store needs stays while its machine is drained. Without that, replacing machines
   # can lose all data.
   enabled: true
 
@@ -96,9 +96,9 @@ serviceAccount:
   annotations: {}
 
 stop:
-  # How long a deleted pod waits until the store can spare it, if podDisruptionBudget.enabled is false. Otherwise it
-  # waits without a limit.
-  waitSeconds: 300
+  # How long a deleted pod waits until the store can spare it. With the guard on, there is no limit while a drain wants
+  # its machine.
+  waitSeconds: 120
   # How long it then continues to serve, so that proxies can take it out of their lists.
   drainSeconds: 5
 

@@ -1,4 +1,4 @@
-"""The first process of a pod. It runs the node, and stops it only when the store can spare it (ADR 114).
+"""The first process of a pod. It runs the node, and delays its stop while the store needs it (ADR 114).
 
 Updates and deletions ask no disruption budget, and Kubernetes stops a pod whose preStop hook fails. So the wait is in
 the process that receives SIGTERM. SIGINT ends it. The arguments are the Options as JSON, and then those of storectl.
@@ -17,33 +17,31 @@ import sys
 import time
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Any, NamedTuple
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 CONFIG = Path("/etc/storectl/config")
 PERMIT = Path("/etc/storectl/pod/evictable")
 S3_ADDRESS = ("127.0.0.1", 9000)
-REFUSALS = {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}
+CHECK_STOP = ("storectl", "node", "ok-to-stop", "--wait", "--json")
+ENTER_MAINTENANCE = ("storectl", "node", "maintenance", "on", "--wait")
 ROUND_SECONDS = 2
 REQUEST_SECONDS = 5
+STOP_SECONDS = 70  # a node that works takes at most a minute
 EVICTION_SECONDS = 15  # a waiting `kubectl drain` repeats its eviction every 5 seconds
+
+ApiObject = dict[str, Any]
 
 
 class Options(NamedTuple):
     """The values of the chart that this script needs."""
 
-    name: str  # of the StatefulSet, its ConfigMap and its Service
+    name: str  # of the ConfigMap and the Service
     namespace: str
     cluster_domain: str
     is_https: bool
+    wait_seconds: int
     drain_seconds: int
-
-
-class Reply(NamedTuple):
-    """A response of the API server. `status` is 0 if there was none, and `body` is empty unless it is 200."""
-
-    status: int
-    body: dict[str, Any]
 
 
 class Pod:
@@ -95,6 +93,9 @@ class Pod:
         if self.node is None:
             return 0
         self.node.terminate()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self.node.wait(STOP_SECONDS)
+        self.node.kill()  # if it hangs, the kubelet would do that only after ten years
         status = self.node.wait()
         return status if status >= 0 else 128 - status
 
@@ -134,121 +135,137 @@ class Pod:
 
 
 class Departure:
-    """The wait of a pod that has been asked to stop. A question that gets no answer never ends it."""
+    """The wait of a pod that has been asked to stop.
+
+    It ends when the store can spare the pod, or when its time is up. With the guard on, the time limit does not apply
+    while a drain may want the machine, because the end of the pod would let that drain destroy the volumes.
+    """
 
     def __init__(self, pod: Pod) -> None:
         self.pod = pod
         self.begun = time.monotonic()
         self.gate: subprocess.Popen[bytes] | None = None
         self.has_served = False
-        self.wait_seconds = read_mounted(CONFIG / "wait-seconds")  # empty while the guard is on
-        self.namespace_path = f"/api/v1/namespaces/{pod.options.namespace}"
+        self.is_store_too_small = False  # ever to spare this pod
+        self.guard = read_mounted(CONFIG / "guard")
+        self.hold = ""  # why the pod stays beyond the time limit
         # The guards withdraw the permit as soon as they see the deletion, and the kubelet may not have seen it yet.
-        labels = self.read_own_pod().body.get("metadata", {}).get("labels", {})
+        labels = self.read_object("pods", pod.name).get("metadata", {}).get("labels", {})
         self.was_spare = "alone" in {labels.get("storectl/evictable"), read_mounted(PERMIT)}
 
     def wait(self) -> str:
         """Keeps the node running until the pod may stop, and returns why it may."""
-        log(
-            "This pod stays until the store can spare it. To stop it anyway, which can fail requests, and can cost "
-            f"all data if its volumes are lost, run: kubectl exec {self.pod.name} -- sh -c 'kill -INT 1'"
-        )
+        seconds = self.pod.options.wait_seconds
+        log(f"This pod stays until the store can spare it, or {seconds} seconds have passed.")
         while signal.SIGINT not in self.pod.signals:
             try:
                 self.pod.keep_node_running()  # Kubernetes restarts no container of a deleted pod
                 reap_orphans(self.pod.node, self.gate)
-                if reason := self.find_order() or self.find_evidence():
+                if reason := self.find_reason_to_stop():
                     return reason
             except Exception as error:  # noqa: BLE001 - the end of this process would end the pod
                 log(f"A check has failed, and will be repeated: {error!r}")
             time.sleep(ROUND_SECONDS)
         return "an operator has sent SIGINT"
 
-    def find_order(self) -> str:
-        """Returns what an operator has done that ends the wait whether or not the store needs the pod, or ""."""
-        waited = time.monotonic() - self.begun
-        config = ask_api(f"{self.namespace_path}/configmaps/{self.pod.options.name}")
-        self.wait_seconds = config.body.get("data", {}).get("wait-seconds", self.wait_seconds)
-        if self.wait_seconds and waited >= int(self.wait_seconds):
-            return "the guard is off, and stop.waitSeconds have passed"
+    def find_reason_to_stop(self) -> str:
+        """Returns why the pod may stop now, or ""."""
+        if self.is_spare():
+            time.sleep(self.pod.options.drain_seconds if self.has_served else 0)
+            return "the store can spare it"
+        # The kubelet updates no mounted file of a deleted pod, but turning the guard off must release it.
+        config = self.read_object("configmaps", self.pod.options.name)
+        self.guard = config.get("data", {}).get("guard", self.guard)
+        own = self.read_object("pods", self.pod.name)
+        if not own and self.pod.is_disowned():
+            return "the release was uninstalled, or the pod was deleted by force"
         # The kubelet ignores a grace period that is shortened while a container is stopping. Only that of `--now` is an
         # order. A longer one is the timeout of some drain.
-        grace = self.read_own_pod().body.get("metadata", {}).get("deletionGracePeriodSeconds")
-        if grace in {0, 1}:
+        if own.get("metadata", {}).get("deletionGracePeriodSeconds") in {0, 1}:
             return "it was deleted with --now"
-        if ask_api(self.namespace_path).body.get("status", {}).get("phase") == "Terminating":
-            return "its namespace is being deleted"
-        # Neither sign suffices: a token can expire or lose its rights, and a Service can be deleted by mistake.
-        if (self.wait_seconds or config.status in REFUSALS) and self.pod.is_disowned():
-            return "the release was uninstalled, or the pod was deleted by force"
-        return ""
+        if not self.is_time_up():
+            return ""
+        if self.guard == "off":
+            return "its time is up, and the guard is off"
+        if self.is_held(own):
+            return ""
+        return "its time is up, and no drain wants its machine"
 
-    def find_evidence(self) -> str:
-        """Returns why the pod can stop without harm, or ""."""
+    def is_spare(self) -> bool:
+        """Returns whether the pod can stop without harm, even if its volumes are then lost."""
         self.has_served = self.has_served or not is_s3_port_closed()
         if not self.has_served:
-            if self.was_spare:
-                return "it does not serve, and the other nodes can spare it"
-            if are_drives_empty():
-                return "its drives are empty"
-            return "it does not serve, and will return" if self.will_return() else ""
-        verdict = self.poll_gate()
+            return self.was_spare or are_drives_empty()
         # The gate also passes a node whose drives are all down, although the store may be waiting for them.
-        if verdict == "yes" and (self.pod.can_read_store() or self.will_return()):
-            time.sleep(self.pod.options.drain_seconds)
-            return "the store can spare it"
-        if verdict == "never" and self.will_return():
-            return "the store is too small ever to spare it, and it will return"
-        return ""
+        return self.poll_gate() and self.pod.can_read_store()
 
-    def poll_gate(self) -> Literal["yes", "never", "unknown"]:
-        """Returns whether the node has entered maintenance. The command keeps running between the calls."""
-        if self.gate is None:
-            self.gate = subprocess.Popen(["storectl", "node", "maintenance", "on", "--wait"])
-        status = self.gate.poll()
-        if status is None:
-            return "unknown"
+    def poll_gate(self) -> bool:
+        """Returns whether the node has entered maintenance. A command keeps running between the calls.
+
+        A check goes first, because the node logs every attempt to enter, which would bury the reason for the wait.
+        """
+        command = self.gate or subprocess.Popen(CHECK_STOP, stdout=subprocess.PIPE)
+        if command.poll() is None:
+            self.gate = command
+            return False
         self.gate = None
-        if status == 0:
-            return "yes"
-        check = ["storectl", "node", "ok-to-stop", "--json"]
-        verdict = subprocess.run(check, capture_output=True, check=False, timeout=60).stdout
-        return "never" if verdict and json.loads(verdict).get("is_permanent") else "unknown"
+        if command.args == ENTER_MAINTENANCE:
+            return command.returncode == 0
+        verdict, _ = command.communicate()
+        self.is_store_too_small = bool(verdict) and json.loads(verdict)["is_permanent"]
+        if command.returncode == 0:
+            self.gate = subprocess.Popen(ENTER_MAINTENANCE)
+        return False
 
-    def will_return(self) -> bool:
-        """Returns whether the StatefulSet will start this pod again, and no drain is waiting for its end."""
-        if self.wait_seconds:
-            return True  # with the guard off, the operator has declared that volumes outlive their machines
-        if time.monotonic() - self.begun < EVICTION_SECONDS:
-            return False
-        options = self.pod.options
-        scale = ask_api(
-            f"/apis/apps/v1/namespaces/{options.namespace}/statefulsets/{options.name}/scale"
-        )
-        if scale.body.get("spec", {}).get("replicas", 0) <= self.pod.number:
-            return False
-        # Kubernetes grants every eviction of a deleted pod, and records it as a condition.
-        own = self.read_own_pod()
-        conditions = own.body.get("status", {}).get("conditions", ())
-        reasons = {condition.get("reason") for condition in conditions}
-        return own.status == HTTPStatus.OK and "EvictionByEvictionAPI" not in reasons
+    def is_time_up(self) -> bool:
+        """Returns whether the pod has waited for the store, if that can help, and for a drain to show itself."""
+        can_waiting_help = self.has_served and not self.is_store_too_small
+        store_seconds = self.pod.options.wait_seconds if can_waiting_help else 0
+        eviction_seconds = 0 if self.guard == "off" else EVICTION_SECONDS
+        return time.monotonic() - self.begun >= max(store_seconds, eviction_seconds)
 
-    def read_own_pod(self) -> Reply:
-        """Returns this pod as the API server has it."""
-        return ask_api(f"{self.namespace_path}/pods/{self.pod.name}")
+    def is_held(self, own: ApiObject) -> bool:
+        """Returns whether a drain may want the machine of this pod, and logs each new reason."""
+        machine = ask_api(f"/api/v1/nodes/{own['spec']['nodeName']}") if own else {}
+        hold = explain_hold(own, machine)
+        if hold and hold != self.hold:
+            log(
+                f"This pod stays longer, because {hold}. To stop it anyway, which can fail requests, and can cost "
+                f"all data if its volumes are lost, run: kubectl exec {self.pod.name} -- sh -c 'kill -INT 1'"
+            )
+        self.hold = hold
+        return bool(hold)
+
+    def read_object(self, kind: str, name: str) -> ApiObject:
+        """Like `ask_api`, for an object in the namespace of the pod."""
+        return ask_api(f"/api/v1/namespaces/{self.pod.options.namespace}/{kind}/{name}")
 
 
-def ask_api(path: str) -> Reply:
-    """Reads an object from the API server, with the token of the pod if it has one."""
+def explain_hold(pod: ApiObject, machine: ApiObject) -> str:
+    """Returns why a drain may be waiting for a deleted pod, or "". An object that cannot be read is empty."""
+    if not pod:
+        return "it cannot ask the API server whether a drain wants its machine"
+    # Kubernetes grants every eviction of a deleted pod, and records it as a condition.
+    reasons = {condition.get("reason") for condition in pod["status"].get("conditions", ())}
+    if "EvictionByEvictionAPI" in reasons:
+        return "a drain has evicted it"
+    # Some drains do not evict a deleted pod. The chart grants the right to see this sign only on request.
+    if machine.get("spec", {}).get("unschedulable"):
+        return "its machine is cordoned"
+    return ""
+
+
+def ask_api(path: str) -> ApiObject:
+    """Reads an object from the API server, with the token of the pod. It is empty if that fails for any reason."""
     try:
         headers = {"authorization": f"Bearer {(ACCOUNT / 'token').read_text()}"}
         with contextlib.closing(connect_to_api()) as connection:
             connection.request("GET", path, headers=headers)
             response = connection.getresponse()
-            body = json.load(response) if response.status == HTTPStatus.OK else {}
-            return Reply(response.status, body)
+            found: ApiObject = json.load(response) if response.status == HTTPStatus.OK else {}
+            return found
     except (OSError, ValueError, http.client.HTTPException):
-        return Reply(0, {})
+        return {}
 
 
 def connect_to_api() -> http.client.HTTPSConnection:

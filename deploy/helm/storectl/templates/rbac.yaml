@@ -22,7 +22,7 @@ rules:
   # This rule outlasts the guard, because the former pods learn from the ConfigMap that it has been turned off.
   - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}]}
   {{- if include "storectl.hasBudgets" . }}
-  - {apiGroups: [""], resources: [namespaces], verbs: [get], resourceNames: [{{ .Release.Namespace | quote }}]}
+  # The guard reads this. A pod of the chart 2.0.0rc1 needs it in order to stop, even if it runs no guard.
   - {apiGroups: [apps], resources: [statefulsets/scale], verbs: [get], resourceNames: [{{ $name }}]}
   {{- end }}
   {{- if include "storectl.hasGuard" . }}

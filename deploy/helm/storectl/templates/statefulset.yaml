@@ -72,7 +72,7 @@ spec:
       {{- $usesApi := or (include "storectl.hasBudgets" .) (include "storectl.zoneLabel" .) }}
       automountServiceAccountToken: {{ $usesApi | empty | not }}
       {{- if include "storectl.hasBudgets" . }}
-      # Kubernetes has no unlimited grace period, so this is ten years. The pod stops when the store can spare it.
+      # Kubernetes has no unlimited grace period, so this is ten years. Only a pod that a drain wants stays for long.
       terminationGracePeriodSeconds: 315360000
       {{- else }}
       # After the wait, a stop takes at most a minute. The last check may take another.
@@ -111,6 +111,7 @@ spec:
           {{- include "storectl.container" . | nindent 10 }}
           {{- $options := dict "name" $name "namespace" .Release.Namespace "cluster_domain" .Values.clusterDomain }}
           {{- $_ := set $options "is_https" (eq $scheme "HTTPS") }}
+          {{- $_ := set $options "wait_seconds" (int .Values.stop.waitSeconds) }}
           {{- $_ := set $options "drain_seconds" (int .Values.stop.drainSeconds) }}
           command: [python3, -I, -c, {{ .Files.Get "scripts/entrypoint.py" | quote }}, {{ toJson $options | quote }}]
           args:
