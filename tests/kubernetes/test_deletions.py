@@ -109,6 +109,13 @@ def test_the_guide_replaces_two_failed_disks(release):
     bucket.verify()
 
 
+def test_a_pod_without_a_node_ends_although_its_disk_cannot_be_read(release):
+    release.install(f"{IMPATIENT} --set 'replicas=1,idle={{0}}'")
+    release.wait_running(0)
+    release.fail_disk("drive1-storectl-0")
+    end_pod(release, 0, "kubectl delete pod storectl-0 --wait=false")
+
+
 def test_the_pods_return_when_their_stateful_set_is_made_again(release):
     bucket = release.start(IMPATIENT)
     former = {release.read_uid(pod) for pod in range(3)}

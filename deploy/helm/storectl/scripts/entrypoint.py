@@ -212,7 +212,7 @@ class Departure:
         if command.args == ENTER_MAINTENANCE:
             return command.returncode == 0
         verdict, _ = command.communicate()
-        self.is_store_too_small = bool(verdict) and json.loads(verdict)["is_permanent"]
+        self.is_store_too_small = json.loads(verdict or "{}").get("is_permanent", False)
         if command.returncode == 0:
             self.gate = subprocess.Popen(ENTER_MAINTENANCE)
         return False
@@ -314,9 +314,12 @@ def is_s3_port_closed() -> bool:
 
 
 def are_drives_empty() -> bool:
-    """Returns whether no drive of the pod has been formatted. Raises OSError."""
+    """Returns whether no drive of the pod has been formatted. One that cannot be read may have been."""
     drives = [*Path("/").glob("data"), *Path("/").glob("drives/*")]
-    names = {entry.name for drive in drives for entry in drive.iterdir()}
+    try:
+        names = {entry.name for drive in drives for entry in drive.iterdir()}
+    except OSError:
+        return False
     return names <= {"lost+found"}
 
 
