@@ -92,7 +92,7 @@ class Replicator:
                 await self.links.open(route)  # the attempt may have found it unavailable
 
         await run_for_each(list(by_key), replicate, _KEYS_AT_ONCE)
-        if scans and await self._is_full(subscriber, leaving=len(changes) - len(undone)):
+        if scans and await self._is_full(subscriber, len(changes), staying=len(undone)):
             return [change for change in changes if change.sequencer in undone or not change.key]
         for scan in {decode_scan(change.details) for change in scans if change.cause == SCAN}:
             await self._continue_scan(route, subscriber, scan)
@@ -155,8 +155,12 @@ class Replicator:
             self._emit(KeyNotReplicated(**names, reason=reason))
         return AttemptOutcome(sequencers, reason)
 
-    async def _is_full(self, queue: str, *, leaving: int) -> bool:
-        """Returns whether a queue of scans has no room for another page, once `leaving` entries are removed."""
+    async def _is_full(self, queue: str, delivered: int, *, staying: int) -> bool:
+        """Returns whether a queue of scans has no room for another page, if of `delivered` entries `staying` remain."""
+        # The backlog alone can mislead, because `request_scan` may already have removed some of the delivered scans.
+        if staying >= self._max_waiting:
+            return True
+        leaving = delivered - staying
         try:
             backlog = await self._core.feed.backlog(queue)
         except ClusterError as error:
