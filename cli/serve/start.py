@@ -225,6 +225,8 @@ def _lock_state(config: Config, state: Path, launch: Launch, *, may_join: bool) 
     if lost is not None:
         directory.write_record(replace(lost, directory=directory.locate()))
         _log_events(config, StateDirectoryLost(str(state)))
+    else:
+        spare.restore_added_drives(directory)
 
 
 def _run_with_gateways(
@@ -374,7 +376,10 @@ def _options(
             raise ConfigError(
                 f"--token-file {token_file} cannot be read: {error}. A node that has joined starts without that file"
             ) from error
-    return StartOptions(join=JoinOptions(seeds=seeds, token=token, secret=secret))
+    return StartOptions(
+        join=JoinOptions(seeds=seeds, token=token, secret=secret),
+        lists_all_nodes="KUBERNETES_SERVICE_HOST" in os.environ,  # the Helm chart names all pods
+    )
 
 
 def _read_cluster_secret(path: Path | None) -> ClusterSecret | None:

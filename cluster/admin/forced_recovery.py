@@ -40,6 +40,7 @@ async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, Dr
         rolled_back=rolled_back,
         dropped=frozenset(core.layout_drives.find_dropped()),
         damaged=frozenset(drive for drive in answering if statuses[drive].lost_ranges),
+        lacking=frozenset(drive for drive in answering if statuses[drive].missing_shards != 0),
     )
     # The hybrid clock has merged those of all survivors, which are past all ballots on their drives.
     now_ms = core.clock.tick().hlc

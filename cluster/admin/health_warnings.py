@@ -28,6 +28,7 @@ from cluster.layout.document import Layout, describe_partition
 from cluster.layout.members import EXCLUDED, REMOVED, NodeEntry
 from cluster.layout.names import node_names
 from cluster.node.core import Core
+from cluster.node.join.outdated_authority import advise_on_wrong_certificate
 from cluster.node.recent_writes import WriteLag
 from cluster.node.recovery_advice import list_recovery_warnings, list_stall_warnings
 from cluster.node.restored_copy import find_journal_problem, has_unlisted_drive
@@ -208,6 +209,8 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
             )
         elif _is_refusing(peer := core.peers.node(member)):
             yield peer.reason
+        elif peer.has_wrong_certificate and core.layout.former_authorities:
+            yield f"{peer.reason}: {advise_on_wrong_certificate(name)}"
         elif silent_per_machine[machine] == nodes_per_machine[machine] > 1:
             yield (
                 f"all {nodes_per_machine[machine]} nodes of machine {machine} are down. Check its power and its "

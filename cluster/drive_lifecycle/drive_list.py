@@ -28,6 +28,7 @@ from cluster.engine.local.format import (
     write_format,
 )
 from cluster.engine.local.index_damage.former_indexes import retire_index
+from cluster.engine.local.notes import WATERMARKS_NOTE
 from cluster.engine.local.opened_mark import mark_opened
 from cluster.state.directory import find_volume
 from cluster.state.durable_files import create_directory
@@ -145,6 +146,7 @@ def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> Non
         if not store_fault([path], former, reason, files):
             raise ConfigError(f"{path} cannot be written: its disk is broken, or hangs")
         mark_opened(path, former)  # a damaged file would count for the new drive, too
+        files.unlink(path / WATERMARKS_NOTE)  # the new drive is no witness of the old one's time
         retire_index(path, former, files)
     finally:
         lock.release()

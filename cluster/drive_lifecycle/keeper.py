@@ -39,6 +39,7 @@ from cluster.drive_lifecycle.flap_damping import FlapDamping
 from cluster.drive_lifecycle.index_move import IndexMoved, IndexNotMoved, recover_and_move
 from cluster.drive_lifecycle.quarantine import QuarantinedDrive
 from cluster.drive_lifecycle.start_plan import Plan, Slot, find_drive
+from cluster.drive_lifecycle.witnesses import SeenCommits, read_seen_commits, write_seen_commits
 from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
 from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
 from cluster.engine.index.schema import IndexVersionError
@@ -79,6 +80,7 @@ _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
 _RECHECK_SECONDS = 10.0
 _RECHECK_FACTOR = 10
 _LONGEST_RETRY_SECONDS = 60.0  # longest delay after a slow, failed verification
+_NOTE_SECONDS = 2.0  # a slower disk stores the watermarks of the other drives in the background
 
 
 class DriveNotOpened(msgspec.Struct, frozen=True):
@@ -124,6 +126,14 @@ class SlotOwner(Protocol):
         """Has the errors of the drives saved in the background."""
         ...
 
+    def compare_watermarks(self, drive: IndexedDrive) -> None:
+        """Makes a drive leave service if it lacks a commit that another drive of the node has seen."""
+        ...
+
+    def hear_witness(self, witness: DriveId) -> None:
+        """Makes the open drives leave service that lack a commit which this one has seen."""
+        ...
+
     def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
         """Returns the other drives, on which a rollback of this drive can be recorded."""
         ...
@@ -148,6 +158,7 @@ class SlotKeeper:
         if slot.state is DriveState.FAULTY:
             self.mark = FaultMark(FaultKind.ROLLBACK, slot.reason)
         self._acknowledged = owner.marks.acknowledged(self.drive_id)
+        self.seen: SeenCommits = {}  # the watermarks of the other drives that this one has stored
         history = owner.marks.errors(self.drive_id)
         self.errors = ErrorCounter(self.drive_id, owner.runtime, history, owner.store_soon)
         self.errors.index_history = owner.marks.index_errors(self.drive_id)
@@ -226,6 +237,21 @@ class SlotKeeper:
         if not self._is_serving and self.fault is not FaultKind.ROLLBACK:
             self._attempt_requested.set()
             await self._attempt_ended.wait()
+
+    async def store_seen(self, drive: LocalDrive, seen: SeenCommits) -> None:
+        """Stores the watermarks of other drives on this one, which is in service. The next call repeats a failure."""
+
+        def write() -> bool:
+            # The file must not land on a bare mount point, or on another disk that is mounted there now.
+            is_in_place = drive.directory.guard.check() is None
+            if is_in_place:
+                write_seen_commits(drive.directory.root, seen)
+            return is_in_place
+
+        if seen != self.seen:
+            with trio.move_on_after(_NOTE_SECONDS), suppress(OSError):
+                if await self._offload(write):
+                    self.seen = seen
 
     def move_index(self, drive: LocalDrive, directory: Path | None) -> None:
         """Begins to move the index of this drive, which must be in service, into a directory or back to the drive."""
@@ -355,6 +381,8 @@ class SlotKeeper:
         """Does the work of `_attempt`. Raises ConfigError if the drive is locked, or too new for this version."""
         if not isinstance(self._slot.path, DriveUrl):
             self.errors.device = await self._offload(partial(name_device, self._slot.path))
+            self.seen = await self._offload(partial(read_seen_commits, self._slot.path))
+            self._owner.hear_witness(self.drive_id)
         begun = trio.current_time()
         drive = None
         self._retry_seconds = 0.0
@@ -362,6 +390,8 @@ class SlotKeeper:
             async with self._open(self._slot) as drive:
                 self.index_away_since = None
                 if drive.state in ANSWERING:
+                    self._owner.compare_watermarks(drive)
+                if drive.state in ANSWERING and not drive.storage.rollback:
                     await self._enter_service(drive)
                 await drive.health.out_of_service.wait()
                 await self._leave_service(drive)

@@ -14,17 +14,19 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ConfigError, OverloadedError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
-from cluster.base.wakeups import Wakeup, end_at_beat
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.drive_list import drop_from_list, format_added_drive
 from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMarks
 from cluster.drive_lifecycle.keeper import DriveNotOpened, SlotKeeper, describe_absent
 from cluster.drive_lifecycle.start_plan import Plan, Slot
+from cluster.drive_lifecycle.witnesses import WATERMARK_SECONDS, heed_witness
 from cluster.drives.disk_errors import ErrorHistory
 from cluster.drives.drive import DriveState
+from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import store_fault
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
@@ -36,8 +38,6 @@ from cluster.state.locations import DriveLocation, only_directories
 _T = TypeVar("_T")
 _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
 OPEN_SECONDS = 10.0  # longest time that startup waits for a drive
-_WATERMARK_SECONDS = 30.0
-_STORE_SECONDS = 1.0  # the errors of this long a time are saved together
 _SEARCH_SECONDS = 2.0  # polling interval for a missing directory
 
 
@@ -75,7 +75,7 @@ class DriveSlots:
         self.keepers: dict[DriveId, SlotKeeper] = {}
         self._running: dict[DriveId, _RunningSlot] = {}
         self._changed = trio.Event()
-        self._has_news = Wakeup()
+        self._has_started = False  # see `note_start`
         self._list_lock = trio.Lock()  # serializes changes to the drive list
 
     @property
@@ -101,8 +101,51 @@ class DriveSlots:
         """Waits until a drive enters or leaves service, or the reason for its absence changes."""
         await self._changed.wait()
 
+    async def note_start(self) -> None:
+        """Lets the drives store each other's watermarks from now on, because the node has finished its start.
+
+        A watermark makes its drive record the present incarnation, which a start that is refused must not do.
+        """
+        self._has_started = True
+        await self.store_watermarks()
+
     async def store_watermarks(self) -> None:
-        """Saves each drive's errors, and its last commit number so that the next start detects a rollback."""
+        """Saves each drive's errors, and its last commit so that the next start detects a rollback."""
+        async with trio.open_nursery() as nursery:
+            if self._has_started and len(self.keepers) > 1:
+                self._store_on_drives(nursery)
+            await self._store_in_state_directory()
+
+    def _store_on_drives(self, nursery: trio.Nursery) -> None:
+        """Has each open drive store the watermarks of the others. For absent ones, it keeps those that it has."""
+        latest = {drive.drive_id: drive.incarnations.report() for drive in self._list_trusted()}
+        for drive in self._list_trusted():
+            if isinstance(drive, LocalDrive):
+                keeper = self.keepers[drive.drive_id]
+                known = {**keeper.seen, **latest}
+                others = known.keys() & self.keepers.keys() - {drive.drive_id}
+                seen = {other: known[other] for other in others}
+                nursery.start_soon(keeper.store_seen, drive, seen)
+
+    def _list_trusted(self) -> list[IndexedDrive]:
+        """Returns the open drives, except those that are leaving service because they were rolled back."""
+        return [
+            drive
+            for drive in self.drives
+            if isinstance(drive, IndexedDrive) and not drive.storage.rollback
+        ]
+
+    def compare_watermarks(self, drive: IndexedDrive) -> None:
+        """Makes a drive leave service if it lacks a commit that another drive of the node has seen."""
+        for witness, keeper in self.keepers.items():
+            heed_witness(drive, witness, keeper.seen)
+
+    def hear_witness(self, witness: DriveId) -> None:
+        """Makes the open drives leave service that lack a commit which this one has seen."""
+        for drive in self._list_trusted():
+            heed_witness(drive, witness, self.keepers[witness].seen)
+
+    async def _store_in_state_directory(self) -> None:
         commits = {drive: keeper.acknowledged for drive, keeper in self.keepers.items()}
         for drive in self.drives:
             if isinstance(drive, IndexedDrive) and drive.drive_id in commits:
@@ -112,8 +155,8 @@ class DriveSlots:
         await self.marks.put_counts(commits, errors, of_indexes, self.runtime.emit)
 
     def store_soon(self) -> None:
-        """Has the watermarks and the errors of the drives saved within about a second."""
-        self._has_news.set()
+        """Has the watermarks and the errors of the drives saved within WATERMARK_SECONDS."""
+        self.settings.background.activity.note()
 
     async def clear_errors(self, drive: DriveId) -> None:
         """Forgets the errors that were counted for a drive."""
@@ -122,12 +165,12 @@ class DriveSlots:
         await self.store_watermarks()
 
     async def keep_watermarks(self) -> None:
-        """Saves the watermarks regularly, in case the node is killed. Runs until cancelled."""
+        """Saves the watermarks soon after each commit, in case the node is killed. Runs until cancelled."""
+        watch = ActivityWatch(self.settings.background.activity)
         while True:
-            with trio.move_on_after(end_at_beat(_WATERMARK_SECONDS)):
-                await self._has_news.wait()
-                await trio.sleep(_STORE_SECONDS)
+            await trio.sleep(WATERMARK_SECONDS)
             await self.store_watermarks()
+            await watch.rest()
 
     def find_open_roots(self, without: DriveId | None = None) -> list[DriveLocation]:
         """Returns the locations of the open drives, which are known to belong to this node."""

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.recorded_paths import may_hold_node
@@ -121,6 +122,21 @@ class SpareRecord(msgspec.Struct, frozen=True):
             f"{self.named[0]} holds no drive, but belonged to a node of cluster {record.cluster.hex()[:8]}, which has "
             f"data on other disks. {remedy}. To form a new, empty store here instead, first remove {self.path}"
         )
+
+    def restore_added_drives(self, state: StateDirectory) -> None:
+        """Tells a state directory that was restored from a backup of the drives that commands have added since.
+
+        They show that the drive which was restored with it is outdated. Raises ConfigError or OSError.
+        """
+        record = state.read_record()
+        spare = None
+        with suppress(ConfigError):  # the node can do without a copy that is damaged
+            spare = StateDirectory(self.path).read_record()
+        if record is None or spare is None:
+            return
+        forgotten = [path for path in spare.added if path not in record.added]
+        if (record.cluster, record.node) in _find_owners(forgotten):
+            state.write_record(replace(record, added=(*record.added, *forgotten)))
 
 
 def _find_owners(paths: Sequence[DriveLocation]) -> set[tuple[bytes, int]]:

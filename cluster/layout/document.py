@@ -119,6 +119,11 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return self.recovery.excluded if self.recovery is not None else ()
 
     @property
+    def has_former_members(self) -> bool:
+        """Whether nodes outside of the layout may have the cluster's secrets, because they were members once."""
+        return bool(self.token_salt or self.revoked) or self.recovery is not None
+
+    @property
     def members(self) -> list[NodeId]:
         """The nodes that are not excluded, and so may connect to each other."""
         excluded = self.excluded

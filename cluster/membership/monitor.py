@@ -209,6 +209,11 @@ class PeerMonitor:
         if self.is_outdated:
             await self._ping_ended.wait()
 
+    async def wait_first_ping(self) -> None:
+        """Waits until a ping has been answered or has failed. It is not a checkpoint if one has."""
+        if self._pinged_at == -math.inf:
+            await self._ping_ended.wait()
+
     def mark_up(self) -> None:
         """Records that the peer has answered a ping."""
         was_down = self.detector.on_answer(trio.current_time())

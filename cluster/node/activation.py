@@ -18,7 +18,6 @@ from cluster.node.running import RETRY_SECONDS, Node
 from cluster.state.directory import StateDirectory
 
 _FIRST_RETRY_SECONDS = 0.05
-_PEERS_SECONDS = 3.0  # how long to wait for peers before the first attempt
 _REGISTER_SECONDS = 10.0
 _REGISTER_POLL_SECONDS = 0.01
 
@@ -46,8 +45,6 @@ class Activation(msgspec.Struct, frozen=True):
         drives.
         """
         node = self.node
-        # Wait for the peers before listening. Clients then go to other nodes, which is better than a 503 from this one.
-        await node.core.wait_quorum(_PEERS_SECONDS)
         try:
             await self._finish()
         except UnavailableError as error:
@@ -80,6 +77,7 @@ class Activation(msgspec.Struct, frozen=True):
         await node.suspicion.note_drives()
         await node.suspicion.lift_if_cleared()
         await self.runtime.offload(self._record_start)
+        await node.slots.note_start()
         node.open_joining()
         if node.core.excluded.is_set():
             raise UnavailableError(EXCLUDED)

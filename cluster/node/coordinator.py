@@ -24,7 +24,6 @@ from cluster.base.clock_trust import ClockVerdict
 from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background
-from cluster.base.wakeups import Wakeup
 from cluster.drives.drive import ANSWERING
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.engine.rows.layout_copy import LayoutCopy
@@ -117,7 +116,6 @@ class Coordinator(abc.ABC):
         self.agreement = LayoutAgreement(layout, self._layout_copies, self._on_layout)
         # Set when a peer says that a forced recovery has excluded this node.
         self.excluded = trio.Event()
-        self.peer_drive_reopened = Wakeup()
         self.addresses = addresses or AddressBook(me, lambda: layout)
         self.addresses.layout = lambda: self.layout
         self._create_rpc_clients()
@@ -153,7 +151,6 @@ class Coordinator(abc.ABC):
             is_told=self._is_told,
             on_news=self._on_peer_news,
             on_commits=self._on_peer_commits,
-            on_reopened=self.peer_drive_reopened.set,
         )
         self.layout_drives = LayoutDrives(
             self._host, lambda: self.layout, self._own, self.peers.node, self._make_drive

@@ -18,6 +18,7 @@ import trio
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.meters import CounterMeter
 from cluster.base.runtime import Runtime
+from cluster.base.wakeups import Wakeup
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
@@ -89,6 +90,8 @@ class CopyGuard:
         # Why each process was refused. A running copy commits, too, and may come to look current.
         self._refused = OrderedDict[tuple[NodeId, int, str], str]()
         self._reported = OrderedDict[CopyRefused, float]()  # with the time of the last attempt
+        self.strangers: set[NodeId] = set()  # see cluster.node.join.later_history
+        self.stranger_called = Wakeup()
 
     # -- this node's claims
 
@@ -146,6 +149,12 @@ class CopyGuard:
         if not is_at_address:
             self._check_newcomer(node, host, claim, seen, is_running=answer is not None)
         return None if claim.is_inquiry else Claimant(claim.process, host, is_at_address)
+
+    def note_stranger(self, node: NodeId) -> None:
+        """Records that a node which is no member has connected with a certificate of the cluster's authority."""
+        if node not in self.strangers and len(self.strangers) < _MAX_COPIES:
+            self.strangers.add(node)
+            self.stranger_called.set()
 
     async def may_dial(self, node: NodeId, address: str, ask: AskNode) -> bool:
         """Returns whether the server at another address may stand for a node that does not answer at its own."""

@@ -5,6 +5,7 @@ represents its node in the cluster.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import count
 from typing import TypeVar
@@ -45,9 +46,10 @@ from cluster.rpc.node import RemoteNode
 from cluster.rpc.server import DriveServer
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.history import LayoutAdopted, describe_change
-from cluster.transport.base import Transport
+from cluster.transport.base import PeerDownError, Transport
 
 _R = TypeVar("_R")
+_COMPARISON_SECONDS = 10.0  # a peer that is up returns a ping at once, unless it is overloaded
 
 
 class Core(Coordinator):
@@ -356,6 +358,22 @@ class Core(Coordinator):
                         if node != self.me:
                             nursery.start_soon(wait_for_peer, self.peers.node(node))
 
+    async def wait_compared(self, seconds: float) -> None:
+        """Waits until each peer that is up has checked this node's drives against its watermarks (I42).
+
+        Restored nodes may have a quorum among themselves, and would serve outdated data until then. A peer that is
+        silent for `seconds` counts as down.
+        """
+
+        async def wait_for_peer(peer: RemoteNode) -> None:
+            with trio.move_on_after(seconds):
+                await peer.monitor.wait_first_ping()
+            with trio.move_on_after(_COMPARISON_SECONDS), suppress(PeerDownError), peer.while_up():
+                await peer.has_compared.wait()
+
+        peers = (self.peers.node(node) for node in self.layout.members if node != self.me)
+        await run_together(*(partial(wait_for_peer, peer) for peer in peers))
+
     def _on_layout(self, old: Layout, new: Layout) -> None:
         super()._on_layout(old, new)
         self.gateways.wake()
@@ -403,6 +421,7 @@ class Core(Coordinator):
         """Returns the ping of a peer that is busy, which tells this node of its load and its commits, or is back."""
         if peer == self.me:
             return
+        self.peers.node(peer).has_compared.set()
         if self.is_up(peer):
             self.peers.node(peer).monitor.refresh()
         else:

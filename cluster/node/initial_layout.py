@@ -8,8 +8,8 @@ from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.version import __version__
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.start_plan import Plan
-from cluster.engine.local.external_index.notes import LAYOUT_NOTE, read_note
 from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.notes import LAYOUT_NOTE, read_note
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import parse_profile
 from cluster.layout.document import Layout

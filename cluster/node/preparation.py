@@ -48,6 +48,10 @@ _DISK_ADVICE = (
     "Its file system is full, damaged or read-only: repair it and mount it for writing, or copy the directory to "
     "another disk, and name the copy with --state"
 )
+MAY_BE_MEMBER = (
+    "it may be a member of a cluster that is still running. If so, check its paths, and mount its disks. If they are "
+    "lost, give it all other nodes as --seed, with the cluster secret or a new token"
+)
 
 
 class StateDirectoryLost(msgspec.Struct, frozen=True):
@@ -139,6 +143,8 @@ def prepare_drives(
     inspected = inspect_directories(list_locations(state, paths))
     if not any(directory.format for directory in inspected):
         _check_may_form(config, inspected, state, bootstrap)
+        if names is None and not bootstrap:
+            _refuse_second_store(config, inspected)
     plan = plan_drives(
         inspected,
         code=config.erasure or None,
@@ -234,6 +240,20 @@ def _check_may_form(
     raise ConfigError(
         f"no drives found: {missing}. The state directory {state.path} belongs to {store}{former_location}: "
         f"mount the drives. {remedy}"
+    )
+
+
+def _refuse_second_store(config: Config, inspected: Sequence[FoundDirectory]) -> None:
+    """Raises ConfigError if an empty node has a fixed peer port, but no seeds that could tell whether it is new.
+
+    That is the command line of a member, so the node may have been reinstalled, or its path may be misspelt.
+    """
+    if not config.peer_listen or config.peer_listen.endswith(":0"):
+        return
+    missing = ", ".join(_describe(directory) for directory in inspected)
+    raise ConfigError(
+        f"no drives found: {missing}. A node with a peer port does not form a store by itself, because "
+        f"{MAY_BE_MEMBER}. For a new store of one node, start it once without the peer port"
     )
 
 

@@ -15,7 +15,7 @@ import trio
 from cluster.access.keyring import ClusterKeys
 from cluster.base.errors import ConfigError
 from cluster.base.runtime import Runtime
-from cluster.base.supervision import keep_all_running
+from cluster.base.supervision import keep_all_running, run_together
 from cluster.drive_lifecycle.slots import DriveSlots, open_slots
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drive_lifecycle.start_plan import Plan
@@ -34,6 +34,7 @@ from cluster.node.initial_layout import find_layout
 from cluster.node.join.admission import Admission, StartOptions
 from cluster.node.join.copy_refusal import inquire_of_peers
 from cluster.node.join.first_start import enter_cluster
+from cluster.node.join.later_history import LaterHistory
 from cluster.node.join.lost_volumes import LostVolumes
 from cluster.node.join.member import ClusterMember, PeerPort, open_peer_port
 from cluster.node.join.peer_watermarks import PeerWatermarks
@@ -55,6 +56,8 @@ from cluster.state.directory import CLOCK_JUMP_FILE, StateDirectory
 from cluster.state.key_shares import KeyShares
 from cluster.state.secrets import KeyPair, read_root_key_pair
 from cluster.transport.base import NoTransport
+
+_PEERS_SECONDS = 3.0  # how long a start waits for peers that are silent
 
 
 class DirectoryLeftOut(msgspec.Struct, frozen=True):
@@ -268,8 +271,26 @@ def _make_keyring(start: _Start, core: Core, slots: DriveSlots) -> ClusterKeys:
     )
 
 
+async def _meet_peers(start: _Start, node: Node, nursery: trio.Nursery) -> None:
+    """Waits briefly for a quorum, and for the nodes that can tell that this one is outdated. Raises ConfigError.
+
+    Clients go to other nodes meanwhile, which is better than a 503 from this one.
+    """
+    core = node.core
+    await core.wait_quorum(_PEERS_SECONDS)
+    if node.member is None:
+        return
+    later_history = LaterHistory(core, node.member, start.options)
+    if not start.plan.forming:
+        await run_together(
+            partial(core.wait_compared, _PEERS_SECONDS), later_history.check_at_start
+        )
+    nursery.start_soon(later_history.watch)
+
+
 async def _activate(start: _Start, node: Node, nursery: trio.Nursery) -> None:
     """Tries once to finish the start, and starts the node's services. One of them retries if that was too early."""
+    await _meet_peers(start, node, nursery)
     services = list_services(node, start.config)
     activation = Activation(
         node, start.state, start.runtime, start.files, start.options.bootstrap, start.admission

@@ -29,6 +29,7 @@ from cluster.engine.local.external_index.location import (
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import Format, NodeDrive, write_format
 from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
+from cluster.engine.local.notes import WATERMARKS_NOTE
 from cluster.engine.local.whereabouts import WHEREABOUTS_FILE, read_whereabouts
 from cluster.layout.document import Layout
 from cluster.layout.levels import check_upgraded
@@ -277,6 +278,7 @@ class CopiedNode:
             if self.indexes[path] != path:
                 attach_index(path, self.indexes[path], files)
             (path / WHEREABOUTS_FILE).unlink(missing_ok=True)
+            (path / WATERMARKS_NOTE).unlink(missing_ok=True)
             write_format(path, forked, files)
         (state.path / FORK_FILE).unlink()
         sync_directory(state.path)

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from cluster.base.errors import ConfigError
 from cluster.engine.local.external_index.location import IndexUnavailableError, find_index
-from cluster.engine.local.external_index.notes import LAYOUT_NOTE, read_note
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.kinds.lookup import find_drive_kind
+from cluster.engine.local.notes import LAYOUT_NOTE, read_note
 from cluster.layout.levels import FeatureLevelError, check_upgraded
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.state.directory import StateDirectory

@@ -38,6 +38,7 @@ from cluster.transport.base import (
     Traffic,
     Transport,
     TransportError,
+    WrongCertificateError,
 )
 
 _MAX_SMALL_SHARDS = 256
@@ -69,7 +70,6 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     is_told: Callable[[NodeId], bool] = lambda _: False  # see PeerMonitor
     on_news: Callable[[], None] = lambda: None  # likewise; also for a drive's state or a refusal
     on_commits: Callable[[], None] = lambda: None  # a pong shows new commits
-    on_reopened: Callable[[], None] = lambda: None  # or a new incarnation of a drive
 
 
 class PeerView(msgspec.Struct, frozen=True, array_like=True):
@@ -148,6 +148,10 @@ class RemoteNode:
         self.inflow = Inflow()
         self._latency = SmoothedLatency()
         self._refusal = ""
+        self._has_wrong_certificate = False
+        self.has_compared = (
+            trio.Event()
+        )  # the peer has checked this node's drives against its watermarks
 
     @property
     def name(self) -> str:
@@ -173,6 +177,11 @@ class RemoteNode:
         Unlike `reason`, it never quotes a server that has not been authenticated, so it is safe to act on.
         """
         return self._refusal if self._refusal == self.reason else ""
+
+    @property
+    def has_wrong_certificate(self) -> bool:
+        """Whether the peer is down because this node does not accept the certificate of the server at its address."""
+        return self._has_wrong_certificate and bool(self.refusal)
 
     def state(self, drive: DriveId) -> DriveState:
         """Returns the drive's state as of the latest reply, or MISSING if it is unknown or the peer is down."""
@@ -260,14 +269,12 @@ class RemoteNode:
             self._me.on_commits()
 
     def _note_incarnations(self, pong: rpc.Pong) -> None:
-        """Notices reopened drives. If all of them are, the peer has restarted, perhaps between two pings."""
+        """Notices that the peer has restarted, perhaps between two pings, if it has reopened all its drives."""
         known = self.watermarks
         are_reopened = [
             drive not in known or known[drive].incarnation != latest.incarnation
             for drive, latest in pong.watermarks.items()
         ]
-        if any(are_reopened):
-            self._me.on_reopened()
         if are_reopened and all(are_reopened):
             self.monitor.detector.on_restart(trio.current_time())
 
@@ -277,6 +284,7 @@ class RemoteNode:
         before = self.refusal
         # Other errors may quote a server that has not been authenticated, such as its reason for closing a connection.
         self._refusal = reason if isinstance(error, (PeerRefusedError, RefusedError)) else ""
+        self._has_wrong_certificate = isinstance(error, WrongCertificateError)
         if EXCLUDED in self._refusal:
             self._me.on_excluded()
         self.monitor.mark_down(reason, is_refusal=isinstance(error, PeerRefusedError))

@@ -186,9 +186,12 @@ class PeerAcceptor:
         is raised.
         """
         try:
-            return self._keyring.verify(certificate_untrusted)
+            name = self._keyring.verify(certificate_untrusted)
         except ValidityError as error:
             return error
+        if self.judge is not None and self._peers.why_refused(name.node):
+            self.judge.note_stranger(name.node)
+        return name
 
     async def _answer_greeting(
         self, stream: Stream, verified: _Verified, host: str

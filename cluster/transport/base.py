@@ -58,6 +58,10 @@ class PeerRefusedError(PeerDownError):
         self.wall_ms = wall_ms  # the peer's wall clock, if the peer is authenticated
 
 
+class WrongCertificateError(PeerRefusedError):
+    """The certificate of the server is of another authority, or has another key than the layout pins."""
+
+
 class StreamBrokenError(TransportError):
     """The stream or its connection broke. The peer may have executed the RPC."""
 

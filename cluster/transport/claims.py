@@ -85,6 +85,10 @@ class ClaimJudge(Protocol):
         """Reports that a process with this node's own identity has connected."""
         ...
 
+    def note_stranger(self, node: NodeId) -> None:
+        """Records that a node which is no member has connected with a certificate of the cluster's authority."""
+        ...
+
 
 async def challenge_client(stream: Stream, wall_ms: int, challenge: int) -> Claim:
     """Answers a Hello with a challenge, and returns the client's claim. Raises PeerDownError."""

@@ -20,6 +20,7 @@ from cluster.transport.base import (
     PeerDownError,
     PeerRefusedError,
     Traffic,
+    WrongCertificateError,
 )
 from cluster.transport.claims import MUST_CLAIM, Claim, MakeClaim, answer_challenge, receive_claim
 from cluster.transport.dedicated.handover import DEDICATED_SERVER_NAME
@@ -216,7 +217,7 @@ class Dialler:
             raise PeerRefusedError(f"at {address} {error}", wall_ms) from error
         except IdentityError as error:
             reason = f"the server at {address} is still joining, or is not a member: {error}"
-            raise PeerRefusedError(reason) from error
+            raise WrongCertificateError(reason) from error
         if name.node != hello.called:
             raise PeerRefusedError(f"the server at {address} is node {name.node}")
         answer = await send_hello(stream, hello)
@@ -263,8 +264,12 @@ async def _closing_on_error(stream: Stream) -> AsyncIterator[None]:
         yield
     except (trio.BrokenResourceError, trio.ClosedResourceError, ssl.SSLError) as error:
         await trio.aclose_forcefully(stream)
+        cause = error.__cause__ or error
+        reason = f"the handshake failed: {cause}"
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            raise WrongCertificateError(reason) from error
         kind = PeerDownError if isinstance(error, ssl.SSLError) else NoAnswerError
-        raise kind(f"the handshake failed: {error.__cause__ or error}") from error
+        raise kind(reason) from error
     except BaseException:
         await trio.aclose_forcefully(stream)  # noqa: ASYNC102 - does not block
         raise

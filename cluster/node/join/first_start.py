@@ -51,7 +51,7 @@ from cluster.node.join.server import (
 )
 from cluster.node.join.survey import SeedSurvey
 from cluster.node.join.tokens import TokenError, decode_token
-from cluster.node.preparation import find_clusters
+from cluster.node.preparation import MAY_BE_MEMBER, find_clusters
 from cluster.state.config import Config
 from cluster.state.directory import KEY_BYTES, StateDirectory
 from cluster.state.locations import DriveLocation
@@ -140,6 +140,7 @@ async def _form_or_join(
         decision = await survey.wait_for_decision(config.peer_listen, volumes.report)
         if isinstance(decision, FormCluster):
             await runtime.offload(spare.check_may_form)
+            _refuse_lone_seed(options)
             return await bootstrap_cluster(config, options, paths, state, runtime)
         try:
             predecessor = await volumes.find_predecessor(me, decision.tokens)
@@ -160,6 +161,15 @@ async def _form_or_join(
             drives = _drive_ids(key, paths)
             return await runtime.offload(partial(_store_membership, state, outcome, drives))
         await volumes.pause(outcome)
+
+
+def _refuse_lone_seed(options: StartOptions) -> None:
+    """Raises ConfigError if the node is its own only seed, and so has nobody who could tell it that it is not new."""
+    if len(options.seeds) == 1 and not options.lists_all_nodes:
+        raise ConfigError(
+            f"this node has no drives, and is its own only seed. It does not form a store, because {MAY_BE_MEMBER}. "
+            "For a new store of one node, start it once with --bootstrap 1 in place of the seed and the secret"
+        )
 
 
 def _refuse_foreign_drives(join: JoinOptions, clusters: AbstractSet[ClusterId]) -> None:

@@ -5,7 +5,6 @@ only some of its drives starts as usual, and cluster.admin.new_volumes replaces 
 """
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from functools import partial
 
 import attrs
@@ -15,8 +14,6 @@ import trio
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.runtime import Runtime
-from cluster.base.supervision import run_together
-from cluster.base.timeouts import move_on_after_waiting
 from cluster.drive_lifecycle.mount_depths import describe_unmounted, measure_depths
 from cluster.drive_lifecycle.recorded_paths import list_locations
 from cluster.drive_lifecycle.start_plan import Plan, inspect_directories
@@ -27,6 +24,7 @@ from cluster.layout.members import NodeEntry
 from cluster.node.join.address import peer_address
 from cluster.node.join.client import AGAIN_SECONDS, JoiningWaits
 from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery, MemberReply
+from cluster.node.join.member_queries import ask_members
 from cluster.node.join.peer_identity import read_authority
 from cluster.node.join.secret_history import begin_secret_history
 from cluster.node.join.succession import EmptyNode, Permitted, find_predecessor, judge_succession
@@ -42,12 +40,9 @@ from cluster.state.directory import (
 )
 from cluster.state.locations import only_directories
 from cluster.state.mirror import write_mirrored
-from cluster.transport.base import PeerDownError, StreamBrokenError
-from cluster.transport.dialling import split_address
-from cluster.transport.join_channel import MAX_REPLY_BYTES, open_unverified_channel
+from cluster.transport.base import PeerDownError
 from cluster.transport.tls.identity import Authority
 
-_ANSWER_SECONDS = 10.0  # a member may need five of them to find that a node is not running
 _NO_MEMBER = "no member answers that has the same cluster secret, and has not revoked it"
 
 
@@ -131,7 +126,8 @@ class LostVolumes:
             PeerDownError: No seed answers.
             SuccessionRefusedError: The node resembles an absent member, whose place it must not take.
         """
-        answers = await self._ask(MemberQuery(name=self._config.node_name), seeds)
+        query = MemberQuery(name=self._config.node_name)
+        answers = await ask_members(self._secret, query, seeds, self._runtime.rng)
         if not answers:
             raise PeerDownError(_NO_MEMBER)
         replies = _newest_first(answers)
@@ -202,28 +198,11 @@ class LostVolumes:
         Raises ConfigError if the first reply denies that this process is that node.
         """
         query = MemberQuery(self._config.node_name, cluster, node, wants_authority)
-        replies = _newest_first(await self._ask(query, addresses))
+        answers = await ask_members(self._secret, query, addresses, self._runtime.rng)
+        replies = _newest_first(answers)
         if replies and replies[0].refusal:
             raise ConfigError(replies[0].refusal)
         return replies
-
-    async def _ask(self, query: MemberQuery, addresses: Iterable[str]) -> list[MemberReply | None]:
-        """Returns an item for each address that answers, which is None unless it is a member with the same secret."""
-        answers = []
-
-        async def ask(address: str) -> None:
-            message = self._secret.make_member_query(query, self._runtime.rng)
-            with suppress(PeerDownError, StreamBrokenError):
-                async with (
-                    move_on_after_waiting(_ANSWER_SECONDS),
-                    open_unverified_channel(*split_address(address)) as (channel, _, _),
-                ):
-                    await channel.send(message)
-                    reply = await channel.receive(MAX_REPLY_BYTES)
-                    answers.append(self._secret.read_member_reply(message, reply))
-
-        await run_together(*(partial(ask, address) for address in addresses))
-        return answers
 
     def _check_state_disk(self, plan: Plan, layout: Layout) -> None:
         """Raises ConfigError if the state directory is in a DIR whose disk may only be unmounted. Blocking.

@@ -1,25 +1,33 @@
-"""Answers the nodes that have lost volumes, and authenticate with the cluster secret alone (ADR 112).
+"""Asks and answers the queries of nodes that can authenticate only with the cluster secret (ADR 112).
 
 The answer needs no quorum, which may depend on the node that asks. A member that has missed a revocation gives away
 nothing that the revoked node does not have, because a rotation of the authority waits for all members.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
+from random import Random
 
 import msgspec
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
 from cluster.base.supervision import run_together
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
 from cluster.node.core import Core
 from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery, MemberReply
 from cluster.node.join.succession import Denied, judge_identity
+from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.claims import AskNode
+from cluster.transport.dialling import split_address
+from cluster.transport.join_channel import MAX_REPLY_BYTES, open_unverified_channel
 from cluster.transport.tls.identity import Authority
+
+_ANSWER_SECONDS = 10.0  # a member may need five of them to find that a node is not running
 
 
 class StateSent(msgspec.Struct, frozen=True):
@@ -29,6 +37,27 @@ class StateSent(msgspec.Struct, frozen=True):
     advice: str = (
         "if you did not expect this, change the cluster secret, and see `storectl cluster rotate`"
     )
+
+
+async def ask_members(
+    secret: ClusterSecret, query: MemberQuery, addresses: Iterable[str], rng: Random
+) -> list[MemberReply | None]:
+    """Returns an item for each address that answers, which is None unless it is a member with the same secret."""
+    answers = []
+
+    async def ask(address: str) -> None:
+        message = secret.make_member_query(query, rng)
+        with suppress(PeerDownError, StreamBrokenError):
+            async with (
+                move_on_after_waiting(_ANSWER_SECONDS),
+                open_unverified_channel(*split_address(address)) as (channel, _, _),
+            ):
+                await channel.send(message)
+                reply = await channel.receive(MAX_REPLY_BYTES)
+                answers.append(secret.read_member_reply(message, reply))
+
+    await run_together(*(partial(ask, address) for address in addresses))
+    return answers
 
 
 async def answer_member_query(

@@ -8,15 +8,14 @@ from pathlib import Path
 import msgspec
 import trio
 
+from cluster.base.activity import ActivityWatch
 from cluster.base.ids import NodeId
-from cluster.base.wakeups import end_at_beat
+from cluster.drive_lifecycle.witnesses import WATERMARK_SECONDS
 from cluster.node.core import Core
 from cluster.rpc.messages import Watermarks
 from cluster.state.directory import PEER_WATERMARKS_FILE
 from cluster.state.mirror import read_mirrored, write_mirrored
 
-_STORE_SECONDS = 30.0  # while no peer has reopened a drive
-_SETTLE_SECONDS = 1.0  # a node opens all its drives at once, and one write should cover them
 _WRITE_SECONDS = 2.0  # the state directory may be on a disk that hangs
 _Content = dict[int, Watermarks]  # by node
 _DECODER = msgspec.msgpack.Decoder(_Content)
@@ -58,12 +57,12 @@ class PeerWatermarks:
             core.peers.node(NodeId(node)).watermarks = self._stored[node]
 
     async def keep(self, core: Core) -> None:
-        """Stores the watermarks regularly, in case this node is killed. Runs until cancelled."""
+        """Stores the watermarks soon after each change, in case this node is killed. Runs until cancelled."""
+        watch = ActivityWatch(core.activity)
         while True:
-            with trio.move_on_after(end_at_beat(_STORE_SECONDS)):
-                await core.peer_drive_reopened.wait()
-                await trio.sleep(_SETTLE_SECONDS)
+            await trio.sleep(WATERMARK_SECONDS)
             await self.store(core)
+            await watch.rest()
 
     async def store(self, core: Core) -> None:
         """Writes the watermarks if they have changed, also when cancelled. A failure is logged, and not raised."""

@@ -21,6 +21,7 @@ from cluster.topology.changes.history import add_to_history
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import LayoutRefusedError, TooFewRemainError, WrongStepError
 from cluster.topology.changes.stalls import find_stalled_partitions
+from cluster.topology.tolerance import tolerates
 
 # Exceeds the number of layout changes that the lost nodes can have made without the survivors.
 _EPOCH_GAP = 1_000_000
@@ -38,6 +39,7 @@ class Survivors(msgspec.Struct, frozen=True, kw_only=True):
     rolled_back: frozenset[DriveId] = frozenset()
     dropped: frozenset[DriveId] = frozenset()  # dead drives that their nodes have removed
     damaged: frozenset[DriveId] = frozenset()  # drives that have lost ranges of rows
+    lacking: frozenset[DriveId] = frozenset()  # drives that may lack shards
 
     @property
     def intact(self) -> frozenset[DriveId]:
@@ -80,6 +82,7 @@ def plan_recovery(
     stalled = _find_stalled(layout, survivors)
     if not stalled:
         _refuse_needless(layout, survivors)
+    survivors = _leave_out_rolled_back(layout, survivors)
     # Of two recoveries from the same layout, the later one has the higher epoch.
     epoch = max(layout.epoch + _EPOCH_GAP, now_ms)
     lost = [node for node in layout.members if node not in survivors.nodes]
@@ -131,6 +134,18 @@ def _can_write(layout: Layout, partition: PartitionId, survivors: Survivors) -> 
     voters = voters_of(layout, partition)
     has_accepts = voters.electorate.have_accepted(voters.bitmap(survivors.intact))
     return has_accepts and _can_read(layout, partition, survivors)
+
+
+def _leave_out_rolled_back(layout: Layout, survivors: Survivors) -> Survivors:
+    """Gives up the rolled-back drives if the others have every row and enough shards of every body.
+
+    Taking them back would then add nothing but the keys that were deleted since, whose tombstones may be purged.
+    """
+    whole = survivors.intact - survivors.damaged
+    unusable = {ref.drive for ref in layout.all_drives()} - whole
+    if tolerates(layout, unusable, lacking=survivors.lacking).read_drives < 0:
+        return survivors
+    return replace(survivors, drives=survivors.intact, rolled_back=frozenset())
 
 
 def _find_risk(layout: Layout, partition: PartitionId, survivors: Survivors) -> Risk:

@@ -11,14 +11,14 @@ from cluster.engine.local.external_index.location import (
     attach_index,
     check_owner,
 )
-from cluster.engine.local.external_index.notes import (
+from cluster.engine.local.file_system.block_devices import name_device
+from cluster.engine.local.file_system.file_ops import FileOps, make_private
+from cluster.engine.local.notes import (
     COMMIT_NOTE,
     LAYOUT_NOTE,
     read_note,
     write_note,
 )
-from cluster.engine.local.file_system.block_devices import name_device
-from cluster.engine.local.file_system.file_ops import FileOps, make_private
 from cluster.engine.local.opened_mark import mark_opened
 from cluster.engine.os_errors import ErrorClass, classify_error, is_shortage
 

@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.local.external_index.notes import read_note, write_note
 from cluster.engine.local.file_system.file_ops import make_private
+from cluster.engine.local.notes import read_note, write_note
 from cluster.engine.local.opened_mark import OPENED_FILE
 from cluster.engine.local.whereabouts import is_copied, observe_drive, read_whereabouts
 from cluster.engine.os_errors import ErrorClass, classify_error

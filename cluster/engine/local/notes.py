@@ -1,4 +1,4 @@
-"""What a drive notes about its external index, for the case that it is lost or stale. Everything here blocks."""
+"""Small files with a checksum, in which a drive notes what no index can tell if it is lost or stale. All block."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -8,8 +8,9 @@ import crc32c
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.state.durable_files import write_private
 
-COMMIT_NOTE = f"{INDEX_FILE}-commit"  # an index that lacks this commit was rolled back
+COMMIT_NOTE = f"{INDEX_FILE}-commit"  # an external index that lacks this commit was rolled back
 LAYOUT_NOTE = f"{INDEX_FILE}-layout"  # lets a node without any index find its peers
+WATERMARKS_NOTE = "watermarks"  # the last commits of the node's other drives
 
 
 def read_note(root: Path, name: str) -> bytes:
