@@ -118,13 +118,14 @@ class DriveSlots:
 
     def _store_on_drives(self, nursery: trio.Nursery) -> None:
         """Has each open drive store the watermarks of the others. For absent ones, it keeps those that it has."""
-        latest = {drive.drive_id: drive.incarnations.report() for drive in self._list_trusted()}
-        for drive in self._list_trusted():
+        trusted = self._list_trusted()
+        latest = {bytes(drive.drive_id): drive.incarnations.report() for drive in trusted}
+        for drive in trusted:
             if isinstance(drive, LocalDrive):
                 keeper = self.keepers[drive.drive_id]
                 known = {**keeper.seen, **latest}
-                others = known.keys() & self.keepers.keys() - {drive.drive_id}
-                seen = {other: known[other] for other in others}
+                others = self.keepers.keys() - {drive.drive_id}
+                seen = {other: known[other] for other in known if other in others}
                 nursery.start_soon(keeper.store_seen, drive, seen)
 
     def _list_trusted(self) -> list[IndexedDrive]:

@@ -92,6 +92,28 @@ def test_the_risk_follows_from_the_read_quorum(layout, losses, risks):
         assert voters.electorate.read.is_met(voters.bitmap(survivors.drives))
 
 
+@pytest.mark.parametrize(
+    ("code", "shortage", "is_taken_back"),
+    [
+        ((3, 3), None, False),
+        ((3, 3), "lacking", True),
+        ((3, 3), "damaged", True),
+        ((4, 2), None, True),
+    ],
+)
+def test_rolled_back_drives_are_taken_back_only_if_the_others_may_lack_something(
+    code, shortage, is_taken_back
+):
+    layout = make_layout(2, 3, *code)
+    survivors = without(layout, rolled_back=half(0))
+    if shortage:
+        survivors = replace(survivors, **{shortage: frozenset({min(survivors.intact)})})
+    planned = plan_recovery(layout, survivors, NOW_MS, NOW_MS)
+    assert all(map(planned.layout.takes_back, survivors.rolled_back)) is is_taken_back
+    assert planned.layout.given_up == (set() if is_taken_back else survivors.rolled_back)
+    assert (set(planned.risks.values()) == {Risk.NONE}) is not is_taken_back
+
+
 def test_excluded_nodes_stay_excluded_and_later_recoveries_have_higher_epochs():
     first = force(TWO_PARTITIONS, nodes=[4, 5, 6]).layout
     assert first.is_gc_paused

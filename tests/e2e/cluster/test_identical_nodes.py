@@ -7,9 +7,10 @@ import shutil
 
 import pytest
 
+from cli import exits
 from tests.support.e2e.client import ask
 from tests.support.e2e.identical_nodes import identical_nodes, share, wait_for_one_cluster
-from tests.support.e2e.node import NodeProcess
+from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
@@ -88,8 +89,37 @@ def test_a_wrong_secret_and_a_weak_one_are_named(nodes):
     third.wait_logged("the cluster secret is too weak")
 
 
-def test_a_node_that_is_its_only_seed_forms_a_store(nodes):
+def test_an_empty_node_that_is_its_only_seed_forms_a_store_only_when_it_is_told_to(nodes):
+    node = nodes[0]
+    name, peer_port, own_seed, *_ = node.arguments
+    node.arguments = (name, peer_port, own_seed)
+    node.start(wait=False)
+    assert node.wait_stopped() == exits.CONFIG
+    assert "start it once with --bootstrap 1" in node.log.read_text()
+    with_secret, node.settings = node.settings, NO_RESERVE
+    node.arguments = (name, peer_port, "--bootstrap=1")
+    node.start()
+    assert ask(node, "PUT", "/bucket")[0] == 200
+    node.stop()
+    node.settings, node.arguments = with_secret, (name, peer_port, own_seed)
+    node.start()
+    assert ask(node, "HEAD", "/bucket")[0] == 200
+
+
+def test_the_only_pod_of_the_helm_chart_forms_a_store(nodes):
     node = nodes[0]
     node.arguments = node.arguments[:3]
+    node.settings = {**node.settings, "KUBERNETES_SERVICE_HOST": "127.0.0.1"}
+    node.start()
+    assert ask(node, "PUT", "/bucket")[0] == 200
+
+
+def test_an_empty_node_with_a_peer_port_and_no_seeds_forms_no_store(nodes):
+    node = nodes[0]
+    node.arguments, node.settings = node.arguments[:2], NO_RESERVE
+    node.start(wait=False)
+    assert node.wait_stopped() == exits.CONFIG
+    assert "start it once without the peer port" in node.log.read_text()
+    node.arguments = ()
     node.start()
     assert ask(node, "PUT", "/bucket")[0] == 200

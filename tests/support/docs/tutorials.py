@@ -19,6 +19,7 @@ SECONDS = 600
 
 def move(script: str, port: str, first: int) -> str:
     """Returns the script with other ports, so that `port`1 becomes `first`."""
+    script = script.replace(f":{port}{{1...3}}", f":{{{first}...{first + 2}}}")
     return re.sub(
         rf"127\.0\.0\.1:{port}(\d)", lambda found: f"127.0.0.1:{first + int(found[1]) - 1}", script
     )

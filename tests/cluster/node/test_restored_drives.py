@@ -1,0 +1,114 @@
+"""Real nodes in one process: the drives of a mirror reveal that one of them was restored with the state directory."""
+
+import shutil
+
+import pytest
+
+from cluster.admin.forced_recovery import force_recovery, prepare_recovery
+from cluster.admin.replacement import plan_replacement, start_replacement
+from cluster.drive_lifecycle.spare_record import SpareRecord
+from cluster.drives.drive import DriveState
+from cluster.engine.local.notes import WATERMARKS_NOTE
+from cluster.node.startup import open_node
+from cluster.state.config import Config
+from cluster.state.directory import NodeRecord, StateDirectory
+from tests.support.node.shifted_clock import ShiftedRuntime
+from tests.support.waiting import until
+
+ACTIVE, FAULTY, MISSING = DriveState.ACTIVE, DriveState.FAULTY, DriveState.MISSING
+
+
+def start(root, disks=(1, 2)):
+    config = Config(
+        drives=tuple(f"{root}/disk{number}/drive" for number in disks),
+        state=f"{root}/disk1/state",
+        min_free_mib=0,
+        min_free_ratio=0,
+    )
+    return open_node(config, ShiftedRuntime(), {})
+
+
+async def wait_for_states(node, *states):
+    await until(lambda: tuple(drive.state for drive in node.drives) == states)
+
+
+@pytest.fixture
+async def restored(tmp_path):
+    """A stopped mirror whose first disk lacks the document "later"."""
+    async with start(tmp_path):
+        pass
+    shutil.copytree(tmp_path / "disk1", tmp_path / "backup")
+    async with start(tmp_path) as node:
+        await node.registers.write_document(b"later", b"content")
+    shutil.rmtree(tmp_path / "disk1")
+    (tmp_path / "backup").rename(tmp_path / "disk1")
+    return tmp_path
+
+
+async def test_the_current_disk_is_served_and_a_recovery_takes_nothing_from_the_other(restored):
+    async with start(restored) as node:
+        outdated = node.drives[0]
+        await wait_for_states(node, FAULTY, ACTIVE)
+        assert (await node.registers.read_document(b"later"))[0] == b"content"
+        await until(lambda: node.drives[0].layout is not None)  # it is in quarantine
+        planned, _ = await prepare_recovery(node.core)
+        await force_recovery(node.core, planned)
+        assert node.layout.given_up == {outdated.drive_id}
+        await start_replacement(node, await plan_replacement(node, outdated.drive_id.hex()))
+        await wait_for_states(node, ACTIVE, ACTIVE)
+    async with start(restored) as node:
+        await wait_for_states(node, ACTIVE, ACTIVE)
+
+
+async def test_a_disk_that_is_mounted_late_reveals_a_copy_that_has_caught_up_in_numbers(restored):
+    (restored / "disk2").rename(restored / "away")
+    for _ in range(12):  # each start makes some commits
+        async with start(restored):
+            pass
+    async with start(restored) as node:
+        await wait_for_states(node, ACTIVE, MISSING)
+        (restored / "away").rename(restored / "disk2")
+        await wait_for_states(node, FAULTY, ACTIVE)
+        assert "other commits since" in node.drives[0].reason
+
+
+async def test_a_disk_that_a_forced_recovery_has_given_up_is_no_witness(restored):
+    (restored / "disk2").rename(restored / "away")
+    async with start(restored) as node:
+        given_up = node.drives[1].drive_id
+        await force_recovery(node.core, (await prepare_recovery(node.core))[0])
+    (restored / "away").rename(restored / "disk2")
+    async with start(restored) as node:
+        assert node.drives[0].state is ACTIVE
+        await start_replacement(node, await plan_replacement(node, given_up.hex()))
+        await wait_for_states(node, ACTIVE, ACTIVE)
+
+
+async def test_a_damaged_note_condemns_no_drive(tmp_path):
+    async with start(tmp_path):
+        pass
+    note = tmp_path / "disk2/drive" / WATERMARKS_NOTE
+    note.write_bytes(note.read_bytes()[:-1] + b"\x7f")  # a commit that was never made
+    async with start(tmp_path) as node:
+        assert [drive.state for drive in node.drives] == [ACTIVE, ACTIVE]
+
+
+async def test_no_note_is_written_to_a_mount_point_whose_disk_has_gone(tmp_path):
+    async with start(tmp_path) as node:
+        second = tmp_path / "disk2/drive"
+        second.rename(tmp_path / "away")
+        second.mkdir()
+        await node.registers.write_document(b"later", b"content")
+        await node.slots.store_watermarks()
+        assert not list(second.iterdir())
+
+
+async def test_the_spare_record_names_a_drive_that_was_added_after_the_backup(tmp_path):
+    first, added = tmp_path / "disk1/drive", tmp_path / "disk2/drive"
+    async with start(tmp_path) as node:
+        identity = {"cluster": node.plan.cluster, "node": node.plan.node, "bootstrapped": False}
+    spare = SpareRecord(tmp_path / "spare", [first])
+    spare.keep(NodeRecord(**identity, drives={}, added=(added, tmp_path / "gone")), is_needed=True)
+    state = StateDirectory(tmp_path / "disk1/state")
+    spare.restore_added_drives(state)
+    assert added in state.read_record().added
