@@ -94,7 +94,6 @@ class Core(Coordinator):
         self.activity.is_steady = self._is_steady
         self.store.context.wait_meter.in_cluster = self._count_all_waiting
         self._create_healing()
-        self._create_data_movers()
         self._feed = ChangeFeed(
             self.registers,
             lambda: self.layout,
@@ -115,6 +114,7 @@ class Core(Coordinator):
             self.local_warnings,
         )
         self.maintenance = Maintenance(self.store.context, self.stop_gate)
+        self._create_data_movers()
         self.server = self._make_server()
 
     def _create_guards(self) -> None:
@@ -200,6 +200,7 @@ class Core(Coordinator):
             self.layout_drives,
             self.peers.is_routable,
             lambda node: notices.is_in_maintenance(node, trio.current_time()),
+            self.stop_gate.can_lose,
             self.runtime,
             settings,
             switch,

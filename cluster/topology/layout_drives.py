@@ -13,6 +13,7 @@ from cluster.layout.partitions import SYSTEM, DriveRef, Partition
 from cluster.layout.votes import voters_of
 from cluster.rpc.drive import RemoteDrive
 from cluster.rpc.node import RemoteNode
+from cluster.topology.changes.drive_list import find_swapped_out
 
 
 class LayoutDrives:
@@ -104,14 +105,18 @@ class LayoutDrives:
 
     def find_dropped(self) -> set[DriveId]:
         """Returns the drives of the layout that their nodes are known to have removed permanently."""
+        layout = self._layout()
         own = self._own()
 
-        def is_dropped(ref: DriveRef) -> bool:
+        def is_denied(ref: DriveRef) -> bool:
             if ref.node == self._me:
                 return ref.drive not in own
             return self._peer(ref.node).has_dropped(ref.drive)
 
-        return {ref.drive for ref in self._layout().named_drives.values() if is_dropped(ref)}
+        denied = {ref.drive for ref in layout.named_drives.values() if is_denied(ref)}
+        if not denied:
+            return denied
+        return denied - find_swapped_out(layout, denied)
 
     def _refresh(self) -> Layout:
         """Returns the current layout, after emptying the caches if it or this node's drives have changed."""

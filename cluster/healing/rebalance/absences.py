@@ -83,6 +83,22 @@ def find_overdue(
     ]
 
 
+def find_copying(layout: Layout, replaced: Collection[NodeId]) -> set[DriveId]:
+    """Returns the replacements that do not vote yet, unless they were given up or their node is revoked or `replaced`.
+
+    Writes store shards on such a drive. If it loses its position, the layout does not keep it as the previous drive, so
+    it deletes these shards when it returns.
+    """
+    abandoned_nodes = {*layout.revoked, *replaced}
+    copying = {
+        position.drive
+        for partition in layout.representatives
+        for position in partition.positions[: partition.readers]
+        if not (position.voting or position.recovery or position.node in abandoned_nodes)
+    }
+    return copying - layout.given_up
+
+
 def find_dead(
     layout: Layout,
     absences: Mapping[DriveId, float],

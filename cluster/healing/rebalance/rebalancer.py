@@ -7,7 +7,7 @@ race for the same compare-and-set.
 """
 
 import math
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -23,7 +23,13 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.drives.throttle import BackgroundSwitch
-from cluster.healing.rebalance.absences import Absences, find_dead, find_overdue, find_replaced
+from cluster.healing.rebalance.absences import (
+    Absences,
+    find_copying,
+    find_dead,
+    find_overdue,
+    find_replaced,
+)
 from cluster.healing.rebalance.code_changes import CodeChanger
 from cluster.healing.rebalance.inventory import (
     Inventory,
@@ -71,6 +77,10 @@ _RETRY_SECONDS = 60.0  # between two attempts to rebuild drives for which the ot
 _HELD = (
     "new drives are not used, because spreading the data over their machines would greatly reduce the usable space: "
     "see `storectl layout plan`, and then add more drives or run `storectl layout apply`"
+)
+_NEEDED = (
+    "Objects may need shards that a new drive got before it could vote. Bring the absent drives back. If they are lost "
+    "for good, delete the objects that `storectl heal status` lists as unreadable"
 )
 
 
@@ -152,16 +162,19 @@ class Rebalancer:
         layout_drives: LayoutDrives,
         is_routable: Callable[[NodeId], bool],
         in_maintenance: Callable[[NodeId], bool],
+        can_lose: Callable[[Collection[DriveId]], Awaitable[bool]],
         runtime: Runtime,
         settings: HealingSettings,
         switch: BackgroundSwitch,
     ) -> None:
+        """`can_lose` returns whether the drives in service are shown to have every object without the given ones."""
         self._me = me
         self._agreement = agreement
         self._registers = registers
         self._drives = layout_drives
         self._is_routable = is_routable
         self._in_maintenance = in_maintenance
+        self._can_lose = can_lose
         self._runtime = runtime
         self._settings = settings
         self._switch = switch
@@ -407,7 +420,7 @@ class Rebalancer:
             self._refusal = None
             return
         if not self._was_just_refused(layout, overdue):
-            await self._mark_failed(layout, overdue)
+            await self._mark_failed(layout, overdue, find_copying(layout, replaced))
 
     def _was_just_refused(self, layout: Layout, overdue: tuple[DriveId, ...]) -> bool:
         """Returns whether the same drives were recently found irreplaceable. Finding that out takes seconds."""
@@ -416,7 +429,9 @@ class Rebalancer:
         is_recent = trio.current_time() < self._refused_at + _RETRY_SECONDS
         return is_recent and layout.drives == self._refused_with
 
-    async def _mark_failed(self, layout: Layout, overdue: tuple[DriveId, ...]) -> None:
+    async def _mark_failed(
+        self, layout: Layout, overdue: tuple[DriveId, ...], copying: Collection[DriveId]
+    ) -> None:
         """Marks all overdue drives as failed if the others can replace them, or else the first one that they can.
 
         If they cannot replace all, the reason is kept for `refusal`, and emitted unless it is the same as before.
@@ -426,19 +441,32 @@ class Rebalancer:
         if len(overdue) > 1:
             candidates += [(drive,) for drive in overdue[:_TRIED_ALONE]]
         for drives in candidates:
-            shortage = await self._runtime.offload(partial(find_shortage, inventory, drives))
-            if shortage is None:
+            obstacle = await self._describe_obstacle(inventory, drives, copying)
+            if not obstacle:
                 await self._agreement.propose(
                     self._registers, partial(set_drive_state, drives=drives, state="failed")
                 )
                 return
             if drives == overdue:
-                refusal = RebuildRefused(overdue, shortage.describe())
+                refusal = RebuildRefused(overdue, obstacle)
                 if refusal != self._refusal:
                     self._refusal = refusal
                     self._runtime.emit(refusal)
         self._refused_at = trio.current_time()
         self._refused_with = layout.drives
+
+    async def _describe_obstacle(
+        self, inventory: Inventory, drives: Collection[DriveId], copying: Collection[DriveId]
+    ) -> str:
+        """Returns why the other drives cannot replace these, or "".
+
+        The drives in `copying` would lose their shards at once, for which a timeout is not enough (I32).
+        """
+        forgotten = [drive for drive in drives if drive in copying]
+        if forgotten and not await self._can_lose(forgotten):
+            return _NEEDED
+        shortage = await self._runtime.offload(partial(find_shortage, inventory, drives))
+        return "" if shortage is None else shortage.describe()
 
     # -- moves
 

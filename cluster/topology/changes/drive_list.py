@@ -96,6 +96,24 @@ def is_retiring(layout: Layout, drive: DriveId) -> bool:
     return drive in layout.entries and layout.entries[drive].state == "retiring"
 
 
+def find_swapped_out(layout: Layout, denied: Collection[DriveId]) -> set[DriveId]:
+    """Returns those of the drives that their nodes do not know, the `denied`, whose old disks are back in their place.
+
+    A node keeps the list of its drives on these drives, so one that runs on the disks from before a replacement has
+    never heard of the new ones. It has not removed them, and objects may need them (I40).
+    """
+    swapped_out = set[DriveId]()
+    for position in layout.distinct_positions:
+        previous = position.previous
+        if previous is None or previous.node != position.node or position.was_handed_over:
+            continue
+        # The new drive is the previous one if the position has fallen back to the old drive.
+        unknown = {position.drive, previous.drive}.intersection(denied)
+        if len(unknown) == 1:
+            swapped_out |= unknown
+    return {drive for drive in swapped_out if not is_retiring(layout, drive)}
+
+
 def usable_drives(layout: Layout) -> list[DriveEntry]:
     """Returns the listed drives that may keep and receive data."""
     leaving = {member.node for member in layout.nodes if member.state == "draining"}

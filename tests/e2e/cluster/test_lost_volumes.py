@@ -427,6 +427,8 @@ def test_old_disks_in_the_place_of_new_ones_cost_no_object_that_needs_those(
     first.storectl("heal", "resume")
     wait_warned(first, "'bucket/late' is unreadable")
     assert "give-up" not in str(first.status()["warnings"])
+    drives = send_request(first.state, ListDrives())
+    assert voters <= {drive.drive for drive in drives if not drive.is_retiring}
     if replace is replace_member:
         [successor] = [row for row in send_request(first.state, ListNodes()) if not row.is_up]
         refused = first.storectl("node", "retire", str(successor.node), "--yes", "--no-wait")
@@ -435,10 +437,6 @@ def test_old_disks_in_the_place_of_new_ones_cost_no_object_that_needs_those(
     swap(node, *volumes)
     start(node)
     block_until(lambda: ask(first, "GET", "/bucket/late") == (200, BODY))
-    # A new drive that is on the list of no old disk has been retired meanwhile.
-    for drive in send_request(node.state, ListDrives()):
-        if drive.is_retiring and drive.drive in voters:
-            succeeds(node, "drive", "retire", drive.drive, "--stop")
     wait_whole(first)
     assert ask(first, "GET", "/bucket/late") == (200, BODY)
 

@@ -264,6 +264,11 @@ class MemoryDrive:
         """Takes the drive out of service, until `reopen`."""
         self._commits.fail(reason)
 
+    def unplug(self) -> None:
+        """Like `fail`, but the drive does not even serve its shard files."""
+        self.fail("unplugged")
+        self._set_state(DriveState.MISSING, "unplugged")
+
     def reopen(self) -> None:
         """Reopens a failed drive as SlotKeeper does, unless it has lost acknowledged commits."""
         acknowledged, failed = self._commits.durable, self._failed_batch
