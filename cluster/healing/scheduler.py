@@ -249,6 +249,8 @@ class Healing:
 
     def _is_in_sync(self, key_space: KeySpace) -> bool:
         """Returns whether this node has all drives of a key space, and none of them has missed a row."""
+        if self._agreement.current.has_moves:
+            return False  # a previous drive may have hints
         own = self._own()
         members = self._registers.directory.of_key_space(key_space).drives
         return all(drive.drive_id in own and own[drive.drive_id].is_in_sync for drive in members)
@@ -331,11 +333,27 @@ class Healing:
     def _voting_peers(self, copier: Copier, drive: Drive) -> list[Drive]:
         return [peer for peer in copier.peers_of(drive.drive_id) if peer.state in VOTING]
 
+    def _find_hint_holders(self, copier: Copier, drive: Drive) -> list[Drive]:
+        """Returns a drive's voting peers, and the previous drives of its partitions, which still have their hints."""
+        holders = {peer.drive_id: peer for peer in self._voting_peers(copier, drive)}
+        layout = self._agreement.current
+        if copier.key_space is KeySpace.OBJECTS and layout.has_moves:
+            previous_refs = dict.fromkeys(
+                position.previous
+                for partition, _ in layout.positions_of(drive.drive_id)
+                for position in partition.positions
+                if position.previous is not None
+            )
+            for previous in map(self._layout_drives.drive, previous_refs):
+                if previous.state in VOTING and previous.drive_id != drive.drive_id:
+                    holders[previous.drive_id] = previous
+        return list(holders.values())
+
     def _choose_peers(
         self, copier: Copier, drive: Drive, cursors: Mapping[DriveId, RowKey]
     ) -> list[Drive]:
         """Returns the peers to ask for hints in this round: a few in turn, and those whose hints are being read."""
-        peers = self._voting_peers(copier, drive)
+        peers = self._find_hint_holders(copier, drive)
         start, _ = span_of(copier.key_space)
         turns = math.ceil(len(peers) / _PEERS_PER_ROUND)
         self._turns = max(self._turns, turns)

@@ -17,6 +17,7 @@ from cluster.layout.members import NodeEntry
 from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.objects.model import VersionPosition
+from cluster.register.keys import AFTER_SYSTEM
 from cluster.topology.changes.drive_list import set_drive_state, usable_drives
 from cluster.topology.changes.members import add_node, set_node_state
 from cluster.topology.changes.positions import PositionRef
@@ -277,6 +278,20 @@ class MovingWorld(ChangingWorld):
     def check_storage(self):
         self.oracle.check_invariants()
 
+    async def check_hints(self):
+        """Checks that every hint for an object is delivered or dropped, since the status is unknown until then."""
+        for _ in range(REST_SECONDS):
+            left = [
+                (drive.drive_id, row)
+                for drive in self.hosted
+                for row in drive.disk.index.hints
+                if row > AFTER_SYSTEM and drive.state in ANSWERING
+            ]
+            if not left:
+                return
+            await trio.sleep(1)
+        raise ViolationError(f"hints remain: {left}")
+
 
 async def scenario(rng, trace, *, make_world=MovingWorld):
     """Runs clients and an operator under faults, then ends the faults and checks the store."""
@@ -301,5 +316,7 @@ async def scenario(rng, trace, *, make_world=MovingWorld):
             store = world.processes[rng.choice(NODES)].store
             await with_retries(partial(world.check_static_bucket, store, STILL))
             await world.check(store)
+            nursery.start_soon(world.collect)
+            await world.check_hints()
             nursery.cancel_scope.cancel()
     return world

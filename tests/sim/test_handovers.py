@@ -402,6 +402,45 @@ def test_no_hint_outlives_a_move():
     simulate(hints_that_nobody_else_asks_for, seed=1)
 
 
+async def add_hint(world, drive, bucket):
+    """Lets a drive store the hint that the second position has missed the row of "key"."""
+    row = object_row(bucket.bucket_id, b"key")
+    drive._registers.rows.hints.put(row, 1 << 1)
+    await world.until(lambda: row in drive.disk.index.hints)
+
+
+async def hint_of_a_former_drive(rng, trace):
+    """The old drive has handed over its only position, so it is the peer of no other drive."""
+    async with moves(rng, trace, 2, 1) as (world, bucket):
+        await world.store.put(bucket, b"key", put_request((1, 1), rng))
+        old = world.hosted[0]
+        with no_completion():
+            await world.begin_move(old)
+            await world.until(lambda: "finished" in map(step_of, world.positions))
+            await add_hint(world, old, bucket)
+            await world.until(lambda: not old.disk.index.hints)
+
+
+def test_the_hints_of_a_drive_that_has_handed_over_its_position_are_delivered():
+    simulate(hint_of_a_former_drive, seed=1)
+
+
+async def hint_of_a_departed_partition(rng, trace):
+    """No drive asks for the hint, and the cleanup that would delete it is put off."""
+    async with moves(rng, trace, 2, 1) as (world, bucket):
+        await world.store.put(bucket, b"key", put_request((1, 1), rng))
+        old = world.hosted[0]
+        world.kept = [old]
+        await world.begin_move(old)
+        await world.until(lambda: 0 in holdings_of(old).stale)
+        await add_hint(world, old, bucket)
+        assert not (await old.status()).holds_hints
+
+
+def test_a_hint_that_only_waits_for_the_cleanup_of_its_partition_is_not_reported():
+    simulate(hint_of_a_departed_partition, seed=1)
+
+
 async def hint_for_a_purged_row(rng, trace):
     """The old drive keeps its rows until the move is complete, and shares another partition with the new one."""
     async with moves(rng, trace, 2, 2) as (world, bucket):

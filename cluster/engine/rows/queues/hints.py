@@ -120,6 +120,17 @@ class HintedHandoff:
         self._reads.submit(lambda index: index.hints_of(stored), on_read)
 
 
+def has_current_hints(index: IndexReads, holdings: Holdings) -> bool:
+    """Returns False if all hints for objects are shown to be in partitions that have left the drive. The call blocks.
+
+    No drive asks for those. They stay until the cleanup has deleted all shards of their partition, and then its rows.
+    """
+    hints = index.hints_after(AFTER_SYSTEM, None, SAMPLED_HINTS)
+    if holdings.layout is None or len(hints) == SAMPLED_HINTS:
+        return True
+    return any(holdings.find(row) is not None for row, _ in hints)
+
+
 def find_hinted_drives(index: IndexReads, holdings: Holdings) -> dict[DriveId, int]:
     """Returns the drives that a sample of the hints is for, each with the time of the oldest write that it missed.
 

@@ -13,7 +13,7 @@ from cluster.drives.drive import Backlog
 from cluster.engine.index.group_commit import GroupCommit, KnownEmpty
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import IndexReads
-from cluster.engine.rows.queues.hints import find_hinted_drives
+from cluster.engine.rows.queues.hints import find_hinted_drives, has_current_hints
 from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import (
     DropMissingShards,
@@ -160,6 +160,8 @@ def measure_backlog(index: IndexReads, holdings: Holdings, without: Collection[D
     backlog = index.backlog(without)
     if not backlog.hints:
         return backlog
+    if not has_current_hints(index, holdings):
+        return replace(backlog, hints=0, oldest_hint_ms=0)
     return replace(backlog, behind=find_hinted_drives(index, holdings))
 
 

@@ -51,7 +51,6 @@ from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
 from cluster.erasure.shard_format import ShardHeader, block_crc
 from cluster.register.acceptor import Acceptor
 from cluster.register.age_rule import Limits
-from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import Failed, Reply, ReplyTo, Request, ScanRow, Skip, Withdraw
 from cluster.register.remote_bodies import ReferenceCheck
 from tests.support.drives.memory.disk_image import DiskImage, StoredShard
@@ -504,13 +503,12 @@ class MemoryDrive:
         """See Drive."""
         await self._rows.commit_deferred()
         free = self.capacity // 2
+        backlog = measure_backlog(self.disk.index, self._acceptor.holdings, self._forgiven)
         return DriveStatus(
             drive=self.drive_id, path="memory", position=self._position, state=self.state,
             reason=self.reason, usage=DriveUsage(total=self.capacity, free=free, available=free),
             missing_shards=self.disk.index.count_missing_shards(self._forgiven),
-            holds_hints=bool(self.disk.index.hints_after(AFTER_SYSTEM, None, 1)),
-            lost_ranges=self.lost_rows.first_ranges,
-            backlog=measure_backlog(self.disk.index, self._acceptor.holdings, self._forgiven),
+            holds_hints=backlog.hints > 0, backlog=backlog, lost_ranges=self.lost_rows.first_ranges,
         )  # fmt: skip
 
 
