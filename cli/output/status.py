@@ -43,7 +43,7 @@ def print_cluster_status(status: ClusterStatus) -> None:
     if len(status.nodes) > 1:
         print_nodes(status.nodes)
         print()
-    paragraph(f"repair queue: {_describe_repairs(status.missing_shards)}")
+    paragraph(f"repair queue: {_describe_repairs(status)}")
     if status.moves is not None:
         paragraph(f"moving data: {_describe_moves(status.moves)}")
     if change is not None:
@@ -137,7 +137,7 @@ def _describe_reads(status: ClusterStatus) -> str:
         return "NOT ALL, unless the versions whose copies a tier has lost are restored"
     if counts.read_drives is None:
         answer = "not known for all objects" if unreadable.may_be_more else "yes"
-        return f"{answer}; the fault tolerance is unknown until the missing shards are repaired"
+        return f"{answer}; the fault tolerance is {_describe_unknown(status)}"
     return _reads(counts) + _describe_tolerance(
         status, counts.read_drives, counts.read_disks, counts.read_nodes
     )
@@ -217,9 +217,16 @@ def _describe_moves(moves: MoveInfo) -> str:
     return f"{done}, done in about {format_duration(moves.seconds_left)}"
 
 
-def _describe_repairs(shards: int | None) -> str:
+def _describe_unknown(status: ClusterStatus) -> str:
+    # A node of version 1.3 does not say what it waits for.
+    waits_for = status.waits_for or "all drives to answer and to catch up"
+    return f"unknown, waiting for {waits_for}"
+
+
+def _describe_repairs(status: ClusterStatus) -> str:
+    shards = status.missing_shards
     if shards is None:
-        return "unknown until all drives answer and have caught up"
+        return _describe_unknown(status)
     return f"{plural(shards, 'shard')} to rebuild" if shards else "empty"
 
 

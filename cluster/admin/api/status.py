@@ -142,6 +142,9 @@ class ClusterStatus(AdminResponse, frozen=True):
     has_parity: bool = True  # false if the loss of one drive loses data even while all drives work
     uploads_waiting: int = 0  # on all nodes, because these are at their capacity
     slow_drives: int = 0  # that writes leave out; the warnings name them
+    # The drives that are absent or lack data, with what they have yet to do. It explains a null in `tolerates` or in
+    # `missing_shards`.
+    waits_for: str = ""
 
 
 class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):

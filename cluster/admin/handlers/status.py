@@ -16,6 +16,7 @@ from cluster.admin.handlers.nodes import describe_nodes
 from cluster.admin.health_warnings import list_warnings
 from cluster.admin.known_drives import describe_drives
 from cluster.admin.moves import describe_moves, read_move_progress
+from cluster.admin.pending_work import describe_pending_work
 from cluster.admin.redundancy import has_parity
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.tier_reports import describe_tier_scrubs, find_copy_state
@@ -78,6 +79,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         sets=[health],
         drives=drives,
         missing_shards=_sum_missing_shards(layout, statuses),
+        waits_for=describe_pending_work(layout, statuses),
         catching_up=catching_up,
         slow_drives=sum(drive.drive in lag.slow and drive.state in STAGING for drive in statuses),
         uploads_waiting=lag.queued,

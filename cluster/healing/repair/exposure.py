@@ -78,8 +78,10 @@ async def has_exposed_body(
         endangered = (body for body in bodies if body.may_be_unreadable(copier.registers.layout()))
         counted = [body for body in endangered if data_id_hlc(body.data_id) not in ignored]
         failures = await for_each(counted, copier.settings.at_once, check)
-        if not exposed and (failures or not is_complete):
-            raise UnavailableError("the repair queues cannot be checked")
+        if not exposed and not is_complete:
+            raise UnavailableError("the check waits for a drive to list its missing shards")
+        if not exposed and failures:
+            raise UnavailableError("the check waits for the metadata of objects that lack shards")
     return bool(exposed)
 
 

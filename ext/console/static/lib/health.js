@@ -201,7 +201,7 @@ function serviceVerdict(status, faults) {
       "all drives work, but the store cannot afford to lose any",
     );
   if (spare === null)
-    return judge("info", "Checking", "all drives work, and are catching up with each other");
+    return judge("info", "Checking", `all drives work; waiting for ${status.waits_for}`);
   const { disks } = status.tolerates;
   if (disks === 0) {
     const directories = plural(spare, "directory", "directories");

@@ -79,10 +79,11 @@ function capacityFigure(status) {
   );
 }
 
-function toleranceFigure({ tolerates, nodes: members, code, has_parity: hasParity }) {
+function toleranceFigure(status) {
+  const { tolerates, nodes: members, code, has_parity: hasParity } = status;
   const { drives, disks, nodes, zones } = tolerates;
   if (drives === null)
-    return figure("Can still lose", "–", "Unknown until the drives have caught up");
+    return figure("Can still lose", "–", `Unknown, waiting for ${status.waits_for}`);
   if (drives < 0)
     return figure("Can still lose", toned("danger", "Nothing"), "Requests fail already");
   if (!hasParity) return figure("Can still lose", "No drive", "Parity needs more drives");
