@@ -225,6 +225,7 @@ _PLACES = (
     Target("drive/opened", "opened"),
     Target("drive/whereabouts.json", "whereabouts.json"),
     Target("drive/meta.db-origin", "meta.db-origin", READ_FAULTS),
+    Target("drive/watermarks", "watermarks", READ_FAULTS),
     Target("drive/key-share", "key-share"),
     Target("drive/ballast", "ballast", READ_FAULTS),
     Target("state/cluster.key", "cluster.key"),

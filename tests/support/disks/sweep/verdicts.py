@@ -88,6 +88,12 @@ DEVIATIONS = (
         "The start uses `whereabouts.json` instead, and writes the file anew.",
     ),
     Deviation(
+        "drive/watermarks",
+        READ_FAULTS,
+        Finding.NOT_REPORTED,
+        "The start relies on the other witnesses of a rollback, and writes the file anew.",
+    ),
+    Deviation(
         "drive/ballast",
         READ_FAULTS,
         Finding.NOT_HIT,
