@@ -61,10 +61,6 @@ class Holder:
     ldap: LdapPerson | None = None  # the person for whom the user stands
     assumed: "tuple[Role, Holder] | None" = None  # the role, and the caller who has assumed it
 
-    def has_expired(self, now_ms: int) -> bool:
-        """Returns whether the access key has expired."""
-        return self.expires_ms is not None and self.expires_ms <= now_ms
-
 
 class Resolved(msgspec.Struct, frozen=True):
     """The result of a lookup. `holder` is None if the key or the session does not exist or has been revoked."""

@@ -42,11 +42,13 @@ class ClockVerdict(msgspec.Struct, frozen=True):
         doubt: Why the clock is not trusted, and what to do. It is empty if the clock is trusted.
         ahead_ms: How far the clock may be ahead, or None if no period may end by it.
         behind_ms: How far the clock may be behind, or None if no period may begin by it.
+        lag_ms: How far the clock may be behind, however far that is. Credentials expire that much earlier.
     """
 
     doubt: str = ""
     ahead_ms: int | None = 0
     behind_ms: int | None = 0
+    lag_ms: int = 0
 
     def earliest_ms(self, wall_ms: int) -> int | None:
         """Returns a date that has been reached even if the clock is wrong, or None if there is none."""
@@ -223,9 +225,9 @@ def judge_clock(
         behind_ms = max(0, -differences[0], -clock.jumped_ms)
         # A COMPLIANCE retention that is far too long cannot be undone either.
         is_near = max(behind_ms, ahead_ms) <= MAX_MARGIN_MS
-        return ClockVerdict(doubt, None, behind_ms if is_near else None)
+        return ClockVerdict(doubt, None, behind_ms if is_near else None, behind_ms)
     if now_ms + clock.offset_ms < FIRST_DATE_MS:
-        return ClockVerdict("has not been set. Synchronize it by NTP", None, None)
+        return ClockVerdict("has not been set. Synchronize it by NTP", None, None, -clock.jumped_ms)
     if not clock.jumped_ms:
         return ClockVerdict()
     advice = (
@@ -238,7 +240,7 @@ def judge_clock(
         return ClockVerdict(doubt, size_ms, 0)
     waiting = _format_duration(min(size_ms, SETTLING_MS))
     doubt = f"has jumped back by {_format_duration(size_ms)}. {advice.format(waiting)}"
-    return ClockVerdict(doubt, None, size_ms if size_ms <= MAX_MARGIN_MS else None)
+    return ClockVerdict(doubt, None, size_ms if size_ms <= MAX_MARGIN_MS else None, size_ms)
 
 
 def _format_duration(ms: int) -> str:

@@ -22,6 +22,7 @@ from cluster.access.session_tokens import (
     session_secret,
 )
 from cluster.base.cache import MIB, SizedCache
+from cluster.base.clock_trust import MAX_MARGIN_MS
 from cluster.base.errors import ConfigError, NotFoundError, UnavailableError
 from cluster.node.coordinator import Coordinator
 from cluster.state.secrets import KeyPair
@@ -220,7 +221,7 @@ class Authenticator:
                 session.session_id,
                 label,
                 parent.holder.user,
-                self._now_ms(),
+                self._core.runtime.wall_ms(),
                 expires_ms,
                 credential.token,
             )
@@ -230,14 +231,22 @@ class Authenticator:
     async def is_valid(self, token: AdminToken) -> bool:
         """Returns whether an admin token has neither expired nor lost its origin."""
         session, _ = self._open(token.session)
-        if session is None or token.expires_ms <= self._now_ms():
+        if session is None or self._has_passed(token.expires_ms):
             return False
         return await self._core.credentials.find(session) is not None
 
     def _draft(
         self, kind: SessionKind, origin: Origin, seconds: float, policy: str = ""
     ) -> Session:
-        expires_ms = self._now_ms() + int(min(seconds, MAX_SESSION_SECONDS) * 1000)
+        """Returns a new session, which counts from the latest date that may be right.
+
+        Raises UnavailableError if that could lengthen it by more than a day.
+        """
+        verdict = self._core.clock_verdict()
+        if verdict.lag_ms > MAX_MARGIN_MS:
+            raise UnavailableError(f"no session can begin now: {verdict.doubt}")
+        begin_ms = self._core.runtime.wall_ms() + verdict.lag_ms
+        expires_ms = begin_ms + int(min(seconds, MAX_SESSION_SECONDS) * 1000)
         return Session(
             session_id=draw_session_id(expires_ms, self._core.runtime.rng),
             kind=kind,
@@ -281,7 +290,7 @@ class Authenticator:
         session, _ = self._open(token)
         if session is None or session.session_id != access_key:
             raise S3Error("InvalidToken")
-        if session.expires_ms <= self._now_ms() and not has_begun:
+        if not has_begun and self._has_passed(session.expires_ms):
             raise S3Error("ExpiredToken")
         return session
 
@@ -291,12 +300,12 @@ class Authenticator:
         session, key = self._open(token)
         if session is None or not _equal(secret, session_secret(token, key)):
             return None, ""
-        return (session, token) if session.expires_ms > self._now_ms() else (None, "")
+        return (None, "") if self._has_passed(session.expires_ms) else (session, token)
 
     def _credential(
         self, access_key: str, holder: Holder | None, session: Session | None, token: str
     ) -> NodeCredential | None:
-        if holder is None or holder.has_expired(self._now_ms()):
+        if holder is None or self._has_passed(holder.expires_ms):
             return None
         cached = self._known.get(access_key)
         if cached is not None and cached.holder is holder and cached.token == token:
@@ -339,8 +348,11 @@ class Authenticator:
             return vault.keys.all
         return (saved[0],)
 
-    def _now_ms(self) -> int:
-        return self._core.runtime.wall_ms()
+    def _has_passed(self, expires_ms: int | None) -> bool:
+        """Returns whether there is an expiry, and it has passed by the latest date that may be right."""
+        if expires_ms is None:
+            return False
+        return expires_ms <= self._core.runtime.wall_ms() + self._core.clock_verdict().lag_ms
 
 
 def check_limit(document: str, actions: Collection[str] = ()) -> str:

@@ -22,7 +22,8 @@ async def _create(context: AdminContext, request: CreateJoinToken) -> NewJoinTok
     maker = authenticator.derive(caller, seconds=request.seconds)
     now_ms = core.runtime.wall_ms()
     assert maker.expires_ms is not None
-    text = server.make_token(uses=request.uses, seconds=(maker.expires_ms - now_ms) / 1000)
+    seconds = min(request.seconds, (maker.expires_ms - now_ms) / 1000)
+    text = server.make_token(uses=request.uses, seconds=seconds)
     await bind_token(core, decode_token(text), maker.token)
     return NewJoinToken(text)
 

@@ -36,6 +36,7 @@ def with_sessions(node):
         registers=node.registers,
         passwords=Passwords(editor),
         sessions=Sessions(editor, ClockVerdict),
+        clock_verdict=ClockVerdict,
     )
     core.auth = Authenticator(core, outage_actions=[STATUS])
     return core
@@ -146,6 +147,33 @@ async def test_an_expired_session_is_refused_and_its_revocation_is_purged(world,
     assert await list_names(node.registers, SIGN_OUTS) == [
         SIGN_OUTS + second.identity.access_key.encode()
     ]
+
+
+@over_drives()
+async def test_a_clock_that_is_known_to_be_behind_revives_no_key_and_no_session(world, make):
+    node = with_sessions(make())
+
+    def set_back(seconds):
+        node.runtime.jumped_ms = -seconds * 1000
+        node.clock_verdict = lambda: ClockVerdict("it has jumped back", lag_ms=seconds * 1000)
+
+    key = await add_ann(node)
+    now_ms = node.runtime.wall_ms()
+    brief = await node.directory.access_keys.create("ann", expires_ms=now_ms + 60_000)
+    lasting = await node.directory.access_keys.create("ann", expires_ms=now_ms + 600_000)
+    session = node.auth.derive(key, seconds=60)
+    await trio.sleep(61)
+    for seconds in (3600, 10 * 86400):
+        set_back(seconds)
+        assert await node.auth.find(brief.access_key) is None
+        assert await node.auth.find(lasting.access_key)
+        assert await node.auth.find_bearer(session.bearer) is None
+        with pytest.raises(S3Error, match="ExpiredToken"):
+            await node.auth.find(session.identity.access_key, session.token)
+    with pytest.raises(UnavailableError, match="it has jumped back"):
+        node.auth.derive(key, seconds=60)
+    set_back(3600)
+    assert await node.auth.find_bearer(node.auth.derive(key, seconds=60).bearer)
 
 
 @over_drives()

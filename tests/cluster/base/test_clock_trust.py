@@ -92,6 +92,22 @@ def test_how_far_a_clock_may_be_wrong(clock, others, ahead_ms, behind_ms):
     assert (verdict.ahead_ms, verdict.behind_ms) == (ahead_ms, behind_ms)
 
 
+@pytest.mark.parametrize(
+    ("clock", "others", "lag_ms"),
+    [
+        (RIGHT, [RIGHT, AHEAD], 0),
+        (JUMPED, [JUMPED, JUMPED], 0),
+        (CORRECTED, [], 2 * HOUR),
+        (ClockReading(0, -2 * DAY), [], 2 * DAY),
+        (RIGHT, [AHEAD], 2 * HOUR),
+        (RIGHT, [BEHIND, BEHIND], 0),
+        (ClockReading(-START, -START), [], START),
+    ],
+)
+def test_the_lag_of_a_clock_has_no_limit(clock, others, lag_ms):
+    assert judge_clock(clock, [clock, *others], 1 + len(others), START).lag_ms == lag_ms
+
+
 def test_the_first_date_of_a_clock_that_was_never_set_is_trusted():
     detector = JumpDetector(0, MINUTE)
     assert detector.read(0, MINUTE).jumped_ms < 0
