@@ -9,6 +9,9 @@ from msgspec.structs import replace
 
 from cluster.admin.health_warnings import _warn_of_nodes
 from cluster.admin.slow_drives import warn_of_slow_drives
+from cluster.admin.unreadable import find_unreadable
+from cluster.base.errors import UnavailableError
+from cluster.base.ids import NO_DATA_ID, DataId
 from cluster.drives.drive import Backlog, DriveState
 from cluster.layout.partitions import SYSTEM
 from cluster.node.recent_writes import RecentWrites, discount_late_records
@@ -17,6 +20,7 @@ from cluster.topology.changes.members import change_node
 from cluster.topology.changes.system_set import begin_system_change
 from cluster.topology.remaining import remaining_tolerance
 from cluster.transport.base import PeerDownError
+from tests.sim.reading import read
 from tests.support.objects.local_store import put_request
 from tests.support.sim.cluster import NODES
 from tests.support.sim.quiet import quiet_world
@@ -122,6 +126,43 @@ async def test_a_drive_that_does_not_answer_holds_up_no_other(world, core):
     (late,) = (status for status in statuses if status.reason)
     assert (late.state, late.missing_shards) == (DriveState.ACTIVE, None)
     assert remaining_tolerance(core.layout, statuses).read_drives == 1
+
+
+async def lose_shards_unnoticed(world, core):
+    """Stores an object, and takes half of its shards from the drives, with all traces of them. Returns its bucket."""
+    bucket = await core.store.create_bucket("lost", "me", b"")
+    (part,) = (await core.store.put(bucket, b"key", put_request(bytes(200_000)))).parts
+    await trio.sleep(60)
+    for position in (0, 1, 2):
+        disk = world.drives[position].disk
+        del disk.shards[part.data_id, position]
+        del disk.index.shards[part.data_id, position]
+        world.drives[position].drop_caches()
+    with pytest.raises(UnavailableError, match="unreadable"):
+        await read(core.store, bucket, b"key", 200_000)
+    await trio.sleep(0.1)
+    return bucket
+
+
+@in_quiet_world
+async def test_a_failed_read_counts_the_object_although_no_drive_knew_of_its_shard(world, core):
+    bucket = await lose_shards_unnoticed(world, core)
+    assert remaining_tolerance(core.layout, await core.drive_statuses()).read_drives is None
+    (lost,), _ = await find_unreadable(core, 3, with_shards=True)
+    assert (lost.key, lost.shards) == ("key", 3)
+    await core.store.put(bucket, b"key", put_request(bytes(200_000)))
+    assert await find_unreadable(core, 3, with_shards=True) == ([], True)
+
+
+@in_quiet_world
+async def test_the_long_repair_queue_of_another_drive_hides_no_unreadable_object(world, core):
+    await lose_shards_unnoticed(world, core)
+    queue = world.drives[0].disk.index.heal
+    ((owner, reason),) = queue.values()
+    for number in range(1, 20_000):
+        queue[DataId(number.to_bytes(len(NO_DATA_ID), "big")), 0] = owner, reason
+    (lost,), is_complete = await find_unreadable(core, 0.1, with_shards=True)
+    assert (lost.key, is_complete) == ("key", False)
 
 
 @in_quiet_world

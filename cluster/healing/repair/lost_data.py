@@ -1,12 +1,12 @@
 """Finds the objects that can be neither read nor repaired at present, for lack of shards or of an intact row."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import msgspec
 
 from cluster.base.errors import QuorumError
 from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey
-from cluster.drives.drive import ANSWERING
+from cluster.drives.drive import ANSWERING, Drive
 from cluster.healing.repair.shards import LackingBody, read_repair_queues
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import healing_ref
@@ -14,6 +14,7 @@ from cluster.metadata.members import DrivesOf
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
 from cluster.objects.sharing.referrers import list_referrers
+from cluster.register.anti_entropy import ListMissingShards, MissingShardPage
 from cluster.register.keys import (
     MAX_PART_NUMBER,
     bucket_of,
@@ -48,11 +49,12 @@ async def find_lost_data(
 ) -> None:
     """Appends the versions and uploaded parts whose bodies have too few shards to `lost`, up to `limit` entries.
 
-    The candidates come from the repair queues. For a shared body, all versions that refer to it are listed. If the call
-    is cancelled, `lost` holds the results so far. Raises ClusterError.
+    The candidates come from the repair queues. The short queues are searched first, so that the backlog of a rebuild
+    does not hide what a read has found on another drive. For a shared body, all versions that refer to it are listed.
+    If the call is cancelled, `lost` holds the results so far. Raises ClusterError.
     """
-    after: DataId | None = NO_DATA_ID
     registers = copier.registers
+    found = set[DataId]()
 
     async def check(body: LackingBody) -> None:
         ref = healing_ref(body.repair.owner)
@@ -62,6 +64,7 @@ async def find_lost_data(
         *_, part = users[0]
         if (shards := body.count_intact(part)) >= part.k:
             return
+        found.add(body.data_id)
         if is_shared(ref.row):
             shared = SharedBody(ref.row, reserved=0)
             users = []
@@ -73,11 +76,31 @@ async def find_lost_data(
         )
         del lost[limit:]
 
-    while after is not None and len(lost) < limit:
-        drives = registers.directory.of_key_space(copier.key_space).drives
-        bodies, after, _ = await read_repair_queues(copier, drives_of, drives, after)
-        endangered = [body for body in bodies if body.may_be_unreadable(registers.layout())]
-        await for_each(endangered, copier.settings.at_once, check)
+    def is_candidate(body: LackingBody) -> bool:
+        return body.data_id not in found and body.may_be_unreadable(registers.layout())
+
+    for drives in await _group_by_queue_length(copier):
+        after: DataId | None = NO_DATA_ID
+        while after is not None and len(lost) < limit:
+            bodies, after, _ = await read_repair_queues(copier, drives_of, drives, after)
+            await for_each(list(filter(is_candidate, bodies)), copier.settings.at_once, check)
+
+
+async def _group_by_queue_length(copier: Copier) -> tuple[Sequence[Drive], Sequence[Drive]]:
+    """Returns the drives in service whose repair queues fit into one page, and then the others."""
+    drives = copier.registers.directory.of_key_space(copier.key_space).drives
+    request = ListMissingShards(
+        after=NO_DATA_ID, limit=copier.settings.rows, epoch=copier.epoch, key_space=copier.key_space
+    )
+    asked = [(drive, request) for drive in drives if drive.state in ANSWERING]
+    short = []
+    long = []
+    for (drive, _), page in zip(asked, await copier.ask_each(asked), strict=True):
+        if isinstance(page, MissingShardPage) and page.next is None:
+            short.append(drive)
+        else:
+            long.append(drive)
+    return short, long
 
 
 async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> None:

@@ -162,7 +162,7 @@ class ChunkRead:
         self._patience = 0.0  # the most that any of their links has asked for
         self._reading_digests: set[int] = set()
         self._digests: bytes | None = None
-        self._missing: list[int] = []
+        self._missing: list[int] = []  # positions whose drives have yet to be told
         self._corrupt: set[int] = set()
         self._failures: dict[int, str] = {}  # why a position could not be read
         self._changed = trio.Event()
@@ -237,10 +237,15 @@ class ChunkRead:
             plain = await self._context.runtime.offload(partial(self._assemble, chosen))
         if plain is None:
             plain = await self._search()
-        for position in self._missing:
-            self._drives[position].report_bad_shard(self._headers[position], SHARD_MISSING)
+        self._report_missing()
         assert self._digests is not None
         return plain, self._digests
+
+    def _report_missing(self) -> None:
+        """Has the missing shards queued for repair. A drive that has no row for one does not know that it lacks it."""
+        for position in self._missing:
+            self._drives[position].report_bad_shard(self._headers[position], SHARD_MISSING)
+        self._missing.clear()
 
     async def _run_in_halves(self) -> tuple[Plain, bytes]:
         """Reads each half from its own choice of shards, because their bad blocks may be in different stripes."""
@@ -326,6 +331,7 @@ class ChunkRead:
             self._reading.clear()
             self._reading_digests.clear()
         if len(self._blocks) < needed or self._lacks_digests:
+            self._report_missing()  # the status finds unreadable objects in the repair queues
             raise UnavailableError(self._describe_failure(needed))
 
     def _count_on_their_way(self, begun: float, now: float) -> int:
@@ -491,6 +497,8 @@ class ChunkRead:
         except DriveError as error:
             digests = None
             self._failures[position] = str(error)
+            if isinstance(error, ShardMissingError):
+                self._missing.append(position)
         if digests is not None and digest_root(digests) == part.digest_root:
             self._digests = digests
         elif digests is not None:
