@@ -24,7 +24,7 @@ from cluster.topology.planning import (
     with_target_code,
 )
 from cluster.topology.safe_steps import judge_target_code
-from cluster.topology.tolerance import Tolerance, tolerates, weakest
+from cluster.topology.tolerance import Tolerance, can_store_body, tolerates, weakest
 
 _FORCE = "To accept that, repeat the request with --force."
 _NOT_IMPORTED = (
@@ -39,9 +39,10 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     It runs the planner, which takes seconds in a large store. Drives that are not in the layout yet count as well.
 
     Raises:
-        ConfigError: The store has this code, lacks drives or space for it, or has objects in MinIO's files that would
-            not get its parity. Or, without `force`, it survives the loss of a drive, a machine or a zone now, and would
-            not with this code, or it would survive fewer failures on the way than both now and afterwards.
+        ConfigError: The store has this code, lacks drives in service or space for it, or has objects in MinIO's files
+            that would not get its parity. Or, without `force`, it survives the loss of a drive, a machine or a zone
+            now, and would not with this code, or it would survive fewer failures on the way than both now and
+            afterwards.
     """
     layout = inventory.with_new_drives()
     disks = disks_of(layout)
@@ -62,7 +63,8 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
         raise ConfigError(f"{refusal} {error}") from error
 
     outage = _describe_outage(inventory, disks, wide)
-    lack = outage or _describe_lack(inventory, disks, on_the_way, after)
+    failure = _describe_failing_requests(inventory, layout, target, (on_the_way, after))
+    lack = outage or failure or _describe_lack(inventory, disks, on_the_way, after)
     if lack and not is_reversal:
         raise ConfigError(f"{refusal} {lack}")
 
@@ -87,6 +89,7 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
         after=describe_outlook(layout, disks, after, tolerance_after),
         rewritten_bytes=inventory.object_bytes,
         new_drives=len(layout.drives) - len(inventory.layout.drives),
+        warnings=(failure,) if failure else (),
     )
 
 
@@ -99,6 +102,27 @@ def _describe_outage(inventory: Inventory, disks: Sequence[Disk], wide: Assignme
     return (
         f"The change needs {needed} drives in service until it has ended, and the store has {serving}. Bring the "
         "others back, or replace them with `storectl drive replace`."
+    )
+
+
+def _describe_failing_requests(
+    inventory: Inventory, layout: Layout, target: Code, stages: Sequence[Assignment]
+) -> str | None:
+    """Returns a refusal if requests would need drives that are out of service, at once or at one of these stages."""
+    down = {drive for drive in layout.named_drives if inventory.state_of(drive) not in ANSWERING}
+    if not down:
+        return None
+    # If no partition has to be widened, new bodies get the target code before any of the planned moves.
+    partitions = layout.representatives
+    is_wide_enough = all(partition.width >= target.n for partition in partitions)
+    takes_bodies = all(can_store_body(partition, target, down) for partition in partitions)
+    fails_at_once = is_wide_enough and not takes_bodies
+    fails_later = any(judge_plan(inventory, layout, stage, down).drives < 0 for stage in stages)
+    if not (fails_at_once or fails_later):
+        return None
+    return (
+        f"With {target}, requests would fail without the drives that are out of service. Bring them back, or use "
+        "`storectl drive replace` or `storectl node retire` first."
     )
 
 

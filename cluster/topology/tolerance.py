@@ -123,6 +123,12 @@ def fewest_live_for_a_put(k: int, m: int, lost: int = 0) -> int:
     return next(live for live in counts if adaptive_data_shards(k, m, live, lost) is not None)
 
 
+def can_store_body(partition: Partition, code: Code, down: Collection[DriveId]) -> bool:
+    """Returns whether a partition has enough drives besides those in `down` for a new body with this code."""
+    live = sum(position.drive not in down for position in partition.positions[: code.n])
+    return adaptive_data_shards(code.k, code.m, live, partition.count_lost(code)) is not None
+
+
 @attrs.define
 class _Needs:
     """The thresholds of reads and of writes: for groups of drives in service, how many of them must be left."""

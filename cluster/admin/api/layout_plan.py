@@ -70,7 +70,7 @@ class CodePlan(AdminResponse, frozen=True, kw_only=True):
     after: Outlook
     rewritten_bytes: int  # the size of all objects, without parity
     new_drives: int  # that are not in use yet, and will be
-    warnings: tuple[str, ...] = ()  # about state directories on the disks of drives
+    warnings: tuple[str, ...] = ()  # about absent drives, and state directories on drives
 
 
 class PlanCode(AdminRequest[CodePlan], frozen=True):

@@ -113,7 +113,8 @@ async def _plan_code(context: AdminContext, request: PlanCode | ChangeCode) -> C
             check_code(disk, target)
     if isinstance(request, ChangeCode):
         await core.rebalancer.change_code(target, inventory)
-    return replace(plan, warnings=tuple(warn_of_state_disk(disk, target) for disk in shared))
+    of_state_disks = [warn_of_state_disk(disk, target) for disk in shared]
+    return replace(plan, warnings=(*plan.warnings, *of_state_disks))
 
 
 async def _list_history(

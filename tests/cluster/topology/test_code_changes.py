@@ -222,6 +222,31 @@ def test_a_change_that_cannot_end_without_a_failed_drive_is_refused_unless_it_go
     plan_code(degraded(code.begin_code_change(layout, Code(3, 2))), Code(4, 2), force=False)
 
 
+@pytest.mark.parametrize(
+    ("layout", "target"),
+    [
+        (store(3, 2, 2, 1), Code(3, 0)),
+        (store(3, 2, 2, 1), Code(1, 1)),
+        (store(3, 2, 2, 1), Code(3, 1)),
+        (store(4, 2, 4, 2), Code(5, 1)),
+    ],
+)
+def test_a_code_that_needs_a_node_that_is_down_is_refused_even_with_force(layout, target):
+    found = inventory(layout, used=0.1)
+    plan_code(found, target, force=True)
+    for number in (0, 1):
+        del found.statuses[drive_ref(1, number).drive]
+    with pytest.raises(ConfigError, match=r"would fail without .* out of service.*Bring"):
+        plan_code(found, target, force=True)
+
+
+def test_going_back_to_a_code_that_needs_a_failed_drive_gets_a_warning():
+    changing = code.begin_code_change(store(1, 3, 3, 0), Code(2, 1))
+    found = inventory(code.begin_recoding(changing), used=0.1, without=drive_ref(1, 0))
+    (warning,) = plan_code(found, Code(3, 0), force=True).warnings
+    assert "would fail without" in warning
+
+
 def test_a_plan_does_not_count_on_a_drive_that_is_out_of_service():
     failed = drive_ref(1, 0)
     found = inventory(store(1, 7, 4, 2), used=0.1, without=failed)
