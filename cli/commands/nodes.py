@@ -280,6 +280,7 @@ def _retry(attempt: Callable[[], _V], seconds: float) -> _V:
 
 def _describe(verdict: api.StopVerdict, subject: str) -> str:
     if verdict.ok:
-        return f"{subject} can be stopped"
+        remark = f": {verdict.reason}" if verdict.reason else ""
+        return f"{subject} can be stopped{remark}"
     when = "" if verdict.is_permanent else " now"
     return f"{subject} cannot be stopped{when} without failing requests: {verdict.reason}"

@@ -107,6 +107,9 @@ class AbsentDrive:
     def drop_caches(self) -> None:
         """Does nothing, because there are no caches."""
 
+    async def check_location(self) -> None:
+        """Does nothing, because the drive is already out of service."""
+
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """Does nothing, because the drive is already out of service."""
 

@@ -71,6 +71,10 @@ class HostedDrive(Drive, Protocol):
         """Frees the drive's in-memory caches. It is safe to call at any time."""
         ...
 
+    async def check_location(self) -> None:
+        """Takes the drive out of service if it is no longer where it was opened. Raises DriveError."""
+        ...
+
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """Compares the drive's commits with a peer's watermark, and makes the drive FAULTY if it was rolled back."""
         ...

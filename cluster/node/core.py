@@ -110,6 +110,7 @@ class Core(Coordinator):
             self.store.context,
             self.peers,
             self.layout_drives,
+            own,
             settings.healing,
             self.gateways,
             self.local_warnings,

@@ -5,15 +5,18 @@ stop. A *shortfall* means that too few drives would remain for the quorums or th
 drives would remain, but that some object still lacks shards on them, and would be unreadable.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from functools import partial
 
 import msgspec
 import trio
 
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import DriveId, NodeId
-from cluster.drives.drive import FULL
+from cluster.base.supervision import run_together
+from cluster.drives.drive import ANSWERING, FULL, DriveError
+from cluster.engine.hosted_drive import HostedDrive
 from cluster.healing.repair.exposure import find_lagging_drive, has_exposed_body
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
@@ -31,6 +34,7 @@ from cluster.topology.stopping import describe_shortfall, drives_on, partitions_
 from cluster.topology.tolerance import tolerates
 
 _REPLY_SECONDS = 3.0  # a peer that takes longer counts as down
+_LOCATION_SECONDS = 2.0  # a drive that takes longer to confirm its location counts as slow
 _CATCH_UP_SECONDS = 4.0  # how long one check waits for imminent repairs
 _POLL_SECONDS = 0.5
 _SEARCH_SECONDS = 12.0
@@ -55,6 +59,7 @@ class StopGate:
         context: StoreContext,
         peers: Peers,
         drives: LayoutDrives,
+        own: Callable[[], Mapping[DriveId, HostedDrive]],
         settings: HealingSettings,
         gateways: GatewayGroup,
         warnings: Mapping[str, str],
@@ -63,6 +68,7 @@ class StopGate:
         self._context = context
         self._peers = peers
         self._drives = drives
+        self._own = own
         self._settings = settings
         self._gateways = gateways
 
@@ -100,7 +106,7 @@ class StopGate:
         """Announces the intent to this node and then to all peers that are up, and collects replies for up to 5 s.
 
         An ASK without nodes is cheaper than the others, but the `down` of its outlooks may be as old as a rest of the
-        pings.
+        pings, or the last periodic check of a drive's location.
         """
         request = rpc.AnnounceStop(tuple(nodes), intent)
         me = self._context.node_id
@@ -130,12 +136,12 @@ class StopGate:
         elif intent is StopIntent.WITHDRAW:
             notices.drop(sender)
         is_about_stop = bool(nodes) or intent is not StopIntent.ASK
-        unconfirmed = await self._peers.wait_current() if is_about_stop else []
+        unconfirmed, hanging = await self._refresh_view() if is_about_stop else ([], set())
         down = self._drives.find_down() | drives_on(self._context.layout(), unconfirmed)
         now = trio.current_time()
         monitor = self._context.write_monitor
         own = rpc.StopOutlook(
-            slow=tuple(monitor.slow_drives.find(now)),
+            slow=tuple(sorted(hanging.union(monitor.slow_drives.find(now)))),
             left_out={bytes(drive): age for drive, age in monitor.list_left_out(now).items()},
             queued=self._context.uploads.waiting,
             warnings=tuple(
@@ -151,6 +157,28 @@ class StopGate:
         )
         return await self._gateways.add_outlooks(own, sender if is_notice else None)
 
+    async def _refresh_view(self) -> tuple[list[NodeId], set[DriveId]]:
+        """Pings the peers, and has this node's drives check their locations. Returns those that take too long.
+
+        An idle drive would otherwise notice only after seconds that its disk has gone.
+        """
+        unconfirmed = list[NodeId]()
+        hanging = set[DriveId]()
+
+        async def ping_peers() -> None:
+            unconfirmed.extend(await self._peers.wait_current())
+
+        async def check_location(drive: HostedDrive) -> None:
+            # After an error, the state of the drive says what is wrong.
+            with trio.move_on_after(_LOCATION_SECONDS) as waiting, suppress(DriveError):
+                await drive.check_location()
+            if waiting.cancelled_caught:
+                hanging.add(drive.drive_id)
+
+        drives = [drive for drive in self._own().values() if drive.state in ANSWERING]
+        await run_together(ping_peers, *(partial(check_location, drive) for drive in drives))
+        return unconfirmed, hanging
+
     def find_shortfall(
         self, nodes: Collection[NodeId], outlooks: Outlooks, drives: Collection[DriveId] = ()
     ) -> Obstacle | None:
@@ -161,7 +189,7 @@ class StopGate:
         """
         layout = self._context.layout()
         stopping = drives_on(layout, nodes).union(drives)
-        absences = self._list_absences(nodes, outlooks)
+        absences = self._list_absences(nodes, outlooks, drives)
         inherent_shortfall = describe_shortfall(layout, stopping)
         refs = layout.all_drives()
         full = {ref.drive for ref in refs if self._drives.drive(ref).state in FULL}
@@ -239,7 +267,7 @@ class StopGate:
         """
         context = self._context
         layout = context.layout()
-        absent = self._list_absences(nodes, outlooks).keys()
+        absent = self._list_absences(nodes, outlooks, drives).keys()
         stopping = drives_on(layout, nodes).union(drives)
         if not counts_absent:
             stopping -= absent
@@ -258,11 +286,14 @@ class StopGate:
                 )
         return ""
 
-    def _list_absences(self, nodes: Collection[NodeId], outlooks: Outlooks) -> dict[DriveId, str]:
+    def _list_absences(
+        self, nodes: Collection[NodeId], outlooks: Outlooks, drives: Collection[DriveId] = ()
+    ) -> dict[DriveId, str]:
         """Returns the drives that cannot be counted on, each with the reason.
 
-        A drive of another node is absent if any node cannot use it. A drive of the stopping `nodes` is absent only if
-        no node can, in which case the stop does not make it worse.
+        A drive of another node is absent if any node cannot use it. A drive of the stopping `nodes`, or one of the
+        stopping `drives`, is absent only if no node can, in which case the stop does not make it worse. The drives of a
+        stopping node that does not answer are not absent, because the store may be waiting for their return.
         """
         layout = self._context.layout()
         names = node_names(layout.nodes)
@@ -272,8 +303,8 @@ class StopGate:
         absences = {}
         for ref in layout.all_drives():
             is_down_for_node = [ref.drive in down for down in down_per_node]
-            if ref.node in nodes:
-                if all(is_down_for_node):
+            if ref.node in nodes or ref.drive in drives:
+                if ref.node in outlooks and all(is_down_for_node):
                     absences[ref.drive] = f"drive {ref.drive.hex()[:8]} is out of service"
             elif ref.node not in outlooks:
                 absences[ref.drive] = f"node {names[ref.node]} does not answer"

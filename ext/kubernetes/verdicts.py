@@ -84,8 +84,8 @@ class Verdicts:
     def _describe_loss(self, machine: Machine, outlooks: Outlooks) -> tuple[list[NodeId], Outlooks]:
         """Returns the gate's arguments for the eviction of all pods of a machine.
 
-        The gate lets a node stop whose drives are down anyway. But an eviction may destroy drives for whose return the
-        store is waiting, so they count as in service here.
+        The gate lets a running node stop whose drives are down anyway. But an eviction may destroy drives for whose
+        return the store is waiting, so they count as in service here.
         """
         layout = self._core.layout
         nodes = [member.node for member in layout.nodes if member.name in machine]

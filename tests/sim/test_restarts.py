@@ -219,3 +219,45 @@ def test_an_object_that_is_lost_already_does_not_keep_the_gate_shut():
         assert await core_of(world, world.nodes[0]).maintenance.enter() is None
 
     run(work, THREE)
+
+
+def test_a_dead_node_is_approved_only_while_the_store_can_do_without_it():
+    async def work(world):
+        first, second, third = world.nodes
+        gate = core_of(world, first).stop_gate
+        await (await Client(world).begin()).put()
+        world.crash(third)
+        await trio.sleep(5)
+        assert await gate.check([third]) is None
+        world.crash(second)
+        await trio.sleep(5)
+        assert "too few drives" in (await gate.check([third])).reason
+
+    run(work, THREE)
+
+
+def test_a_dead_node_is_not_approved_while_an_object_needs_its_shards():
+    async def work(world):
+        first, _, third = world.nodes
+        client = await Client(world).begin()
+        part = await client.put()
+        await client.leave(third)
+        world.crash(third)
+        del world.drives_on(first)[0].disk.shards[part.data_id, 0]
+        with pytest.raises(UnavailableError, match="unreadable"):
+            await client.read_all()
+        await trio.sleep(5)
+        obstacle = await core_of(world, first).stop_gate.check([third])
+        assert "objects would be unreadable" in obstacle.reason
+
+    run(work, THREE)
+
+
+def test_a_disk_that_hangs_shuts_the_gate_at_once():
+    async def work(world):
+        first = core_of(world, world.nodes[0])
+        assert await first.stop_gate.check([first.me]) is None
+        world.drives_on(world.nodes[1])[0].check_location = trio.sleep_forever
+        assert "far slower" in (await first.stop_gate.check([first.me])).reason
+
+    run(work, THREE)

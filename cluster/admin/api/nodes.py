@@ -160,7 +160,7 @@ class StopVerdict(AdminResponse, frozen=True, kw_only=True):
     node: int
     name: str
     ok: bool
-    reason: str
+    reason: str  # why not, or that they are down already
     is_permanent: bool  # the reason would hold even if all other nodes and drives were healthy
     names: tuple[str, ...] = ()  # of all nodes that were checked; version 1.3 omits them
 

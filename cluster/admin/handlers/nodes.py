@@ -211,12 +211,17 @@ async def _set_maintenance(
 def _describe_stop(node: Node, targets: list[NodeId], obstacle: Obstacle | None) -> api.StopVerdict:
     """Returns the verdict on a stop of all `targets`, which is allowed if there is no obstacle."""
     names = node_names(node.layout.nodes)
+    reason = ""
+    if obstacle is not None:
+        reason = obstacle.reason
+    elif not any(map(node.core.is_up, targets)):
+        reason = "it is down already"
     return api.StopVerdict(
         node=targets[0],
         name=names[targets[0]],
         names=tuple(sorted(names[target] for target in targets)),
         ok=obstacle is None,
-        reason=obstacle.reason if obstacle is not None else "",
+        reason=reason,
         is_permanent=obstacle is not None and obstacle.is_permanent,
     )
 

@@ -337,6 +337,9 @@ class MemoryDrive:
         """See HostedDrive."""
         self._registers.drop_caches()
 
+    async def check_location(self) -> None:
+        """Does nothing, because memory cannot be unmounted."""
+
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """See HostedDrive."""
         lost = self.incarnations.find_rollback(watermark)
