@@ -135,6 +135,11 @@ def _describe_reads(status: ClusterStatus) -> str:
         )
     if counts.read_drives != -1 and any(tier.lost for tier in status.tiers or ()):
         return "NOT ALL, unless the versions whose copies a tier has lost are restored"
+    if counts.read_drives != -1 and not status.has_quorum:
+        return (
+            "NOT GUARANTEED; without a write quorum, a bucket or an object that was changed around the time of the "
+            "fault gets 503"
+        )
     if counts.read_drives is None:
         answer = "not known for all objects" if unreadable.may_be_more else "yes"
         return f"{answer}; the fault tolerance is unknown until the missing shards are repaired"

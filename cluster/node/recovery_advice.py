@@ -5,12 +5,13 @@ from collections.abc import Collection
 import msgspec
 
 from cluster.base.ids import DriveId
+from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.layout.document import Layout, describe_partition
 from cluster.layout.names import node_names
 from cluster.layout.partitions import SYSTEM
 from cluster.topology.changes.refusals import STALL_REMEDY
 from cluster.topology.changes.stalls import find_stalled_partitions
-from cluster.topology.tolerance import tolerates
+from cluster.topology.tolerance import can_store_body, tolerates
 
 LAST_RESORT = (
     "Bring the missing nodes or drives back (`storectl drive readmit --all` readmits drives whose disks work again). "
@@ -69,6 +70,14 @@ def list_remaining_steps(layout: Layout) -> list[str]:
     }
     used = {ref.node for ref in layout.all_drives()}
     steps = []
+    lost_drives = {ref.drive for ref in lost}
+    if not all(
+        can_store_body(partition, layout.code, lost_drives) for partition in layout.representatives
+    ):
+        steps.append(
+            f"too few drives are left to store object data, so uploads of more than {INLINE_LIMIT >> 10} KiB get 503, "
+            "and no node is ready, until the drives that were given up are replaced"
+        )
     if count := sum(ref.node not in excluded for ref in lost):
         steps.append(
             f"{count} {'drive was' if count == 1 else 'drives were'} given up in a forced recovery: put in "

@@ -23,7 +23,7 @@ from cluster.base.errors import (
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.start_plan import Plan
 from cluster.drives.drive import Drive
-from cluster.layout.document import Layout
+from cluster.layout.document import Layout, describe_partition
 from cluster.layout.members import EXCLUDED, NOT_A_MEMBER, REMOVED
 from cluster.layout.partitions import SYSTEM
 from cluster.node.copy_suspicion import CopySuspicion
@@ -38,6 +38,7 @@ from cluster.node.restored_copy import RecoveredFromCopy
 from cluster.node.rotation import SecretRotation
 from cluster.node.state_disk import StateDisk
 from cluster.state.secrets import KeyPair
+from cluster.topology.tolerance import can_store_body
 
 RETRY_SECONDS = 1.0  # the longest delay between attempts to finish startup
 IMPORTING = "importing the data of MinIO"
@@ -257,6 +258,21 @@ class Node:
             return IMPORTING
         return "this node was removed from the cluster" if self.is_removed else ""
 
+    def describe_write_outage(self) -> str:
+        """Returns why too few drives are in service for some writes, or an empty string. The text is public.
+
+        A full store has no outage, because the deletions that free its space must reach it.
+        """
+        if lost_quorum := self.core.describe_lost_quorum():
+            return lost_quorum
+        layout = self.layout
+        down = self.core.layout_drives.find_down()
+        for partition in layout.representatives:
+            if not can_store_body(partition, layout.code, down):
+                name = describe_partition(layout, partition.id)
+                return f"{name}: too few drives are in service to store object data"
+        return ""
+
     def heed_refusals(self) -> None:
         """Stops serving clients for good if a peer has excluded this node, and while the peers take it for a copy."""
         if self.core.excluded.is_set():
@@ -273,7 +289,7 @@ class Node:
 
     def _describe_unreadiness(self) -> str:
         """Returns why this node should get no new requests, or an empty string."""
-        if reason := self.describe_absence() or self.core.describe_lost_quorum():
+        if reason := self.describe_absence() or self.describe_write_outage():
             return reason
         if self.is_registering:
             return "recording its address and drives in the layout"

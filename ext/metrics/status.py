@@ -69,7 +69,7 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
     ),
     GaugeMeter(
         "cluster_has_quorum",
-        "Whether all objects and the cluster's configuration have their write quorum.",
+        "Whether all objects and the cluster's configuration have their write quorum. Without it, reads can fail, too.",
     ): lambda status: status.has_quorum,
     GaugeMeter(
         "cluster_has_parity",

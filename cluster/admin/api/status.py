@@ -118,7 +118,7 @@ class ClusterStatus(AdminResponse, frozen=True):
     supported_level: int  # the highest feature level that all nodes support
     ready: bool
     reason: str  # why the node is not ready
-    has_quorum: bool
+    has_quorum: bool  # for writes; without it, reads can fail whatever `tolerates` says
     tolerates: FaultTolerance
     unreadable: UnreadableCount
     nodes: list[NodeInfo]

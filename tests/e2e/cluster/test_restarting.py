@@ -1,6 +1,7 @@
 """The rolling restart of the operator's guide fails no request of a client that does not retry."""
 
 import contextlib
+import json
 import random
 import signal
 from concurrent.futures import ThreadPoolExecutor
@@ -10,11 +11,29 @@ import pytest
 from cli import exits
 from tests.support.e2e.cluster import ClusterOfProcesses, running_cluster
 from tests.support.e2e.commands import json_output, refused
+from tests.support.e2e.node import lose_directory
 from tests.support.e2e.steady_load import BODY, Load, ask
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 LARGE = random.Random(2).randbytes(20 << 20)  # its shards wait for dedicated connections
+
+
+def test_the_stop_checks_notice_a_lost_disk_at_once(tmp_path):
+    with running_cluster(tmp_path) as cluster:
+        first, second, _ = cluster.nodes
+
+        def ask_endpoint():
+            return ask(cluster, 0, "GET", "/-/cluster", query="maintenance=true")[0]
+
+        json_output(first, "node", "ok-to-stop", "--wait")
+        block_until(lambda: ask_endpoint() == 200)
+        lose_directory(second.drive(1))
+        assert ask_endpoint() == 412
+        assert (
+            "is out of service"
+            in json.loads(first.storectl("node", "ok-to-stop", "--json").stdout)["reason"]
+        )
 
 
 @pytest.mark.long

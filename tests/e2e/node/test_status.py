@@ -5,7 +5,7 @@ import json
 import pytest
 
 from cli import exits
-from tests.support.e2e.client import Client
+from tests.support.e2e.client import Client, ask
 from tests.support.e2e.node import lose_directory, running_node
 from tests.support.waiting import block_until
 
@@ -60,3 +60,25 @@ def test_drives_that_are_out_keep_their_positions_and_a_lost_quorum_is_exit_stat
         assert client.ask("PUT", "/bucket/key", b"data")[0] == 503
         node.wait_logged(f"(drive {status['drives'][2]['drive'][:8]} is missing; ")
         client.close()
+
+
+def test_half_of_a_mirror_promises_no_reads_and_takes_no_large_objects_until_it_is_whole(tmp_path):
+    with running_node(tmp_path, drives=2) as node:
+        assert ask(node, "PUT", "/bucket")[0] == 200
+        lose_directory(node.drive(2))
+        assert "reads: NOT GUARANTEED; " in node.storectl("cluster", "status").stdout
+        status, text = ask(node, "GET", "/-/cluster/read")
+        assert (status, b"some reads can fail" in text) == (200, True)
+
+        recovery = node.storectl("cluster", "recover", "--old-members-stopped")
+        assert "uploads of more than 4 KiB get 503" in " ".join(recovery.stdout.split())
+        assert "reads: yes; " in node.storectl("cluster", "status").stdout
+        assert ask(node, "PUT", "/bucket/key", bytes(40_000))[0] == 503
+        checks = ("/-/ready", "/-/cluster", "/-/cluster/read")
+        assert [ask(node, "GET", path)[0] for path in checks] == [503, 503, 200]
+
+        node.drive(2).mkdir()
+        assert node.storectl("drive", "replace", "--yes").returncode == exits.OK
+        assert ask(node, "GET", "/-/ready")[0] == 200
+        assert ask(node, "PUT", "/bucket/key", bytes(40_000))[0] == 200
+        assert not any("4 KiB" in warning for warning in node.status()["warnings"])

@@ -126,8 +126,12 @@ function outageVerdict(status, faults) {
     const copies = plural(lostCopies(status), "copy on a tier is", "copies on tiers are");
     return judge("danger", "Data lost", `${copies} missing or corrupt`);
   }
-  if (!status.has_quorum)
-    return outage("No quorum", "the cluster has lost its quorum and refuses writes");
+  if (!status.has_quorum) {
+    return outage(
+      "No quorum",
+      "the cluster has lost its quorum and refuses writes, and some reads can fail",
+    );
+  }
   if (refusing.some((set) => !set.is_full))
     return outage("Writes fail", "objects cannot be written");
   if (refusing.length === status.sets.length) {

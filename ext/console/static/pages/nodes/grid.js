@@ -18,20 +18,21 @@ export function driveMap(snapshot) {
 }
 
 function storeCard(snapshot) {
-  const { code, sets, tolerates } = snapshot.status;
+  const { code, sets, tolerates, has_quorum: hasQuorum } = snapshot.status;
   const drives = snapshot.drives.filter((drive) => drive.set !== null);
   return card(
     {
       title: "Drives in use",
       description: `Erasure code ${code} · ${plural(drives.length, "drive")}`,
-      actions: toleranceBadge({ ...sets[0], tolerates }),
+      actions: toleranceBadge({ ...sets[0], tolerates }, hasQuorum),
     },
     nodeGroups(drives, snapshot),
   );
 }
 
-function toleranceBadge({ code, can_write: canWrite, is_full: isFull, tolerates }) {
+function toleranceBadge({ code, can_write: canWrite, is_full: isFull, tolerates }, hasQuorum) {
   if (tolerates.read_drives === -1) return badge("danger", "Unavailable");
+  if (!hasQuorum) return badge("danger", "No quorum");
   if (!canWrite) return badge("danger", isFull ? "Out of space" : "Read-only");
   if (tolerates.drives === null) return badge("info", "Catching up");
   if (tolerates.drives <= 0) return badge("warning", "Cannot lose another drive");
