@@ -81,7 +81,7 @@ def list_remaining_steps(layout: Layout) -> list[str]:
     if count := sum(ref.node not in excluded for ref in lost):
         steps.append(
             f"{count} {'drive was' if count == 1 else 'drives were'} given up in a forced recovery: put in "
-            "empty disks, and run `storectl drive replace` on their nodes"
+            "empty disks for those that have failed, and run `storectl drive replace` on their nodes"
         )
     given_up = [entry.node for entry in layout.nodes if entry.node in layout.given_up_nodes]
     for node in given_up:
