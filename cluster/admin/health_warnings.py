@@ -28,7 +28,7 @@ from cluster.layout.document import Layout, describe_partition
 from cluster.layout.members import EXCLUDED, REMOVED, NodeEntry
 from cluster.layout.names import node_names
 from cluster.node.core import Core
-from cluster.node.join.outdated_authority import advise_on_wrong_certificate
+from cluster.node.join.outdated_authority import REPLACE_RESTORED
 from cluster.node.recent_writes import WriteLag
 from cluster.node.recovery_advice import list_recovery_warnings, list_stall_warnings
 from cluster.node.restored_copy import find_journal_problem, has_unlisted_drive
@@ -209,8 +209,11 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
             )
         elif _is_refusing(peer := core.peers.node(member)):
             yield peer.reason
-        elif peer.has_wrong_certificate and core.layout.former_authorities:
-            yield f"{peer.reason}: {advise_on_wrong_certificate(name)}"
+        elif peer.has_wrong_certificate and _may_have_missed_rotation(core):
+            yield (
+                f"{peer.reason}. Unless node {name} is waiting to join, it was restored from before the last rotation "
+                f"of the certificate authority. {REPLACE_RESTORED}"
+            )
         elif silent_per_machine[machine] == nodes_per_machine[machine] > 1:
             yield (
                 f"all {nodes_per_machine[machine]} nodes of machine {machine} are down. Check its power and its "
@@ -223,6 +226,11 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
                 f"automatically. {_advise_on_new_disks(core, entry)}Only if it is permanently lost, run "
                 f"`storectl node retire {name}`"
             )
+
+
+def _may_have_missed_rotation(core: Core) -> bool:
+    """Returns whether the authority was ever rotated, and a quorum shows that this node is not the outdated one."""
+    return bool(core.layout.former_authorities) and not core.describe_lost_quorum()
 
 
 def _advise_on_new_disks(core: Core, absent: NodeEntry) -> str:

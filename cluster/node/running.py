@@ -25,7 +25,6 @@ from cluster.drive_lifecycle.start_plan import Plan
 from cluster.drives.drive import Drive
 from cluster.layout.document import Layout, describe_partition
 from cluster.layout.members import EXCLUDED, NOT_A_MEMBER, REMOVED
-from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
 from cluster.node.copy_suspicion import CopySuspicion
 from cluster.node.core import Core
@@ -33,7 +32,7 @@ from cluster.node.drives import NodeDrives
 from cluster.node.join.copy_refusal import find_refusal
 from cluster.node.join.key_copies import copy_node_key
 from cluster.node.join.member import ClusterMember
-from cluster.node.join.outdated_authority import advise_on_wrong_certificate, describe_doubt
+from cluster.node.join.outdated_authority import CERTIFICATE_DOUBT, describe_doubt
 from cluster.node.recent_writes import RecentWrites
 from cluster.node.restored_copy import RecoveredFromCopy
 from cluster.node.rotation import SecretRotation
@@ -230,17 +229,9 @@ class Node:
             return self.rotation.rollback
         if self.member is not None and self.core.describe_lost_quorum():
             doubt = describe_doubt(self.layout, self.core.me, self.member.identity.authority)
-            return doubt or self._describe_wrong_certificates()
+            has_wrong_peer = any(peer.has_wrong_certificate for peer in self.core.peers.known())
+            return doubt or (CERTIFICATE_DOUBT if has_wrong_peer else "")
         return self.waits.reason if self._has_retired_key else ""
-
-    def _describe_wrong_certificates(self) -> str:
-        """Returns the way out if this node reaches no peer, and one has a certificate that it does not accept."""
-        peers = self.core.peers.known()
-        if any(peer.is_up for peer in peers) or not any(
-            peer.has_wrong_certificate for peer in peers
-        ):
-            return ""
-        return advise_on_wrong_certificate(name_of(self.layout, self.core.me))
 
     def describe_unchecked_key(self) -> str:
         """Returns a warning if this node has started without the quorum that could show an outdated key, or ""."""

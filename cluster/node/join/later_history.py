@@ -31,8 +31,8 @@ _CALL_SECONDS = 2.0  # a running member calls one that is down at least this oft
 _SEEDS_SECONDS = 3.0  # how long a start waits for seeds that are silent
 _FIRST_RETRY_SECONDS = 1.0
 _WAY_OUT = (
-    f"{REPLACE_RESTORED}. To return the whole store to the time of this node instead, which undoes all later changes, "
-    "stop the newer nodes, start this one, and then replace them in that way"
+    f"{REPLACE_RESTORED}. If they have none, return the whole store to the time of this node, which undoes all later "
+    "changes: stop the newer nodes, start the restored ones, and then replace the newer nodes in that way"
 )
 
 

@@ -12,9 +12,16 @@ from cluster.state.backup import RESTORE_NEWEST
 from cluster.transport.tls.identity import Authority, fingerprint
 
 REPLACE_RESTORED = (
-    "Such a node cannot rejoin, and has to be replaced. While it is stopped, move the contents of its drives and of "
-    "its state directory away, and keep them until its data is rebuilt. Then start it once with "
-    "STORECTL_NODE_REPLACE_VOLUMES=mounted, the cluster secret and all seeds, or else let it join with a new token"
+    "Such a node cannot rejoin. If the other nodes have a quorum without it, replace it: while it is stopped, move the "
+    "contents of its drives and of its state directory away, and keep them until its data is rebuilt. Then start it "
+    "once with STORECTL_NODE_REPLACE_VOLUMES=mounted, the cluster secret and all seeds, or else let it join with a new "
+    "token"
+)
+# A wrong certificate does not show which of the two nodes is outdated, or that either is.
+CERTIFICATE_DOUBT = (
+    "this node does not accept the certificate of a peer. That peer may be waiting to join, or one of the two was "
+    "restored from before a rotation of the certificate authority. Read the log and the status of the other nodes "
+    "before you give up anything"
 )
 
 
@@ -36,14 +43,6 @@ def describe_doubt(layout: Layout, me: NodeId, held: Authority) -> str:
         "this node has another certificate authority than when it last served. If it was restored, the backup is "
         f"older than the last rotation, and the other nodes may be running. {RESTORE_NEWEST}. That does not help "
         f"if its drives are older than that rotation, too. {REPLACE_RESTORED}"
-    )
-
-
-def advise_on_wrong_certificate(name: str) -> str:
-    """Returns the way out for the node `name`, if it and its peers refuse each other's certificates."""
-    return (
-        f"node {name} may have been restored from a snapshot that is older than the last rotation of the certificate "
-        f"authority. {REPLACE_RESTORED}"
     )
 
 
