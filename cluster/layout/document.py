@@ -121,7 +121,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     @property
     def has_former_members(self) -> bool:
         """Whether nodes outside of the layout may have the cluster's secrets, because they were members once."""
-        return bool(self.token_salt or self.revoked) or self.recovery is not None
+        return bool(self.token_salt or self.excluded)
 
     @property
     def members(self) -> list[NodeId]:

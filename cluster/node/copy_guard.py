@@ -90,7 +90,8 @@ class CopyGuard:
         # Why each process was refused. A running copy commits, too, and may come to look current.
         self._refused = OrderedDict[tuple[NodeId, int, str], str]()
         self._reported = OrderedDict[CopyRefused, float]()  # with the time of the last attempt
-        self.strangers: set[NodeId] = set()  # see cluster.node.join.later_history
+        # The callers that are no members, with their hosts. See cluster.node.join.later_history.
+        self.strangers: dict[NodeId, str] = {}
         self.stranger_called = Wakeup()
 
     # -- this node's claims
@@ -150,10 +151,10 @@ class CopyGuard:
             self._check_newcomer(node, host, claim, seen, is_running=answer is not None)
         return None if claim.is_inquiry else Claimant(claim.process, host, is_at_address)
 
-    def note_stranger(self, node: NodeId) -> None:
+    def note_stranger(self, node: NodeId, host: str) -> None:
         """Records that a node which is no member has connected with a certificate of the cluster's authority."""
         if node not in self.strangers and len(self.strangers) < _MAX_COPIES:
-            self.strangers.add(node)
+            self.strangers[node] = host
             self.stranger_called.set()
 
     async def may_dial(self, node: NodeId, address: str, ask: AskNode) -> bool:

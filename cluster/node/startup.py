@@ -280,7 +280,7 @@ async def _meet_peers(start: _Start, node: Node, nursery: trio.Nursery) -> None:
     await core.wait_quorum(_PEERS_SECONDS)
     if node.member is None:
         return
-    later_history = LaterHistory(core, node.member, start.options)
+    later_history = LaterHistory(core, node.slots, node.member, start.options)
     if not start.plan.forming:
         await run_together(
             partial(core.wait_compared, _PEERS_SECONDS), later_history.check_at_start

@@ -111,7 +111,7 @@ class PeerAcceptor:
                 await link.wait_established()
             if link.is_established:
                 with trio.move_on_after(MAX_GREETING_SECONDS):
-                    verified = self._identify(link.core.peer_certificate)
+                    verified = self._identify(link.core.peer_certificate, link.address[0])
                     hello, holder = await self._answer_greeting(link, verified, link.address[0])
         except _CLIENT_ERRORS as error:
             link.close(str(error))
@@ -150,7 +150,7 @@ class PeerAcceptor:
                 await stream.do_handshake()
                 protocol = stream.protocol
             if protocol == PEER_ALPN:
-                verified = self._identify(stream.peer_certificate)
+                verified = self._identify(stream.peer_certificate, host)
                 hello, holder = await self._answer_greeting(stream, verified, host)
         if hello is not None and hello.is_dedicated:
             self._dedicated_count += 1
@@ -179,8 +179,8 @@ class PeerAcceptor:
         link = MuxLink(pipe, self._on_stream(hello.caller.node), dialled=False)
         await self._run_link(link, hello, holder, medium, address)
 
-    def _identify(self, certificate_untrusted: bytes | None) -> _Verified:
-        """Verifies a client certificate, and returns the node's name.
+    def _identify(self, certificate_untrusted: bytes | None, host: str) -> _Verified:
+        """Verifies the certificate of a client at `host`, and returns the node's name.
 
         A ValidityError is returned instead of raised, so that it can be reported to the client. Any other IdentityError
         is raised.
@@ -190,7 +190,7 @@ class PeerAcceptor:
         except ValidityError as error:
             return error
         if self.judge is not None and self._peers.why_refused(name.node):
-            self.judge.note_stranger(name.node)
+            self.judge.note_stranger(name.node, host)
         return name
 
     async def _answer_greeting(

@@ -85,7 +85,7 @@ class ClaimJudge(Protocol):
         """Reports that a process with this node's own identity has connected."""
         ...
 
-    def note_stranger(self, node: NodeId) -> None:
+    def note_stranger(self, node: NodeId, host: str) -> None:
         """Records that a node which is no member has connected with a certificate of the cluster's authority."""
         ...
 

@@ -8,7 +8,7 @@ A former member can forge both. A node whose layout knows of one therefore heeds
 """
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 import trio
@@ -17,6 +17,7 @@ from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import NodeId
 from cluster.base.supervision import keep_running
 from cluster.base.wakeups import REST_SECONDS
+from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.layout.document import Layout
 from cluster.layout.encoding import decode_layout
 from cluster.node.core import Core
@@ -31,8 +32,9 @@ _CALL_SECONDS = 2.0  # a running member calls one that is down at least this oft
 _SEEDS_SECONDS = 3.0  # how long a start waits for seeds that are silent
 _FIRST_RETRY_SECONDS = 1.0
 _WAY_OUT = (
-    f"{REPLACE_RESTORED}. If they have none, return the whole store to the time of this node, which undoes all later "
-    "changes: stop the newer nodes, start the restored ones, and then replace the newer nodes in that way"
+    f"{REPLACE_RESTORED}. If they have none, or if you have restored the store on purpose, return it to the time of "
+    "this node, which undoes all later changes: stop the newer nodes, start the restored ones, and then replace the "
+    "newer nodes in that way"
 )
 
 
@@ -40,25 +42,25 @@ def describe_later_history(
     own: Layout,
     me: NodeId,
     authority: Authority,
-    callers: Collection[NodeId],
+    callers: Mapping[NodeId, str],
     layouts: Collection[Layout],
 ) -> str:
     """Returns what shows that a node's store has gone on without it, or "". Pure.
 
     Args:
-        own: The node's layout, which it has read from a quorum after it got the `callers` and the `layouts`.
+        own: The node's layout, which must be known to be current since it got the `callers` and the `layouts`.
         me: The node's id.
         authority: The certificate authority that the node uses.
-        callers: The nodes that have called it with a certificate of that authority.
+        callers: The nodes that have called it with a certificate of that authority, each with its host.
         layouts: Those that other nodes of its cluster have sent.
     """
     if own.has_former_members:
         return ""
-    shown = set(callers)
+    places = dict(callers)
     for layout in layouts:
-        shown.update(layout.members)
-    if strangers := shown.difference(own.members):
-        return f"node {min(strangers)} joined its cluster"
+        places |= {entry.node: entry.address for entry in layout.nodes}
+    if strangers := places.keys() - own.members:
+        return f"the node at {places[min(strangers)]} joined its cluster"
     for layout in layouts:
         if is_authority_outdated(layout, me, authority, has_next=False):
             return "the last rotation of the certificate authority"
@@ -68,8 +70,11 @@ def describe_later_history(
 class LaterHistory:
     """The search of one member for a later history of its store. Both coroutines raise ConfigError if they find one."""
 
-    def __init__(self, core: Core, member: ClusterMember, options: StartOptions) -> None:
+    def __init__(
+        self, core: Core, slots: DriveSlots, member: ClusterMember, options: StartOptions
+    ) -> None:
         self._core = core
+        self._slots = slots
         self._member = member
         self._secret = options.secret
         self._missed_event = ""  # the result of `describe_later_history`, once it is certain
@@ -133,18 +138,31 @@ class LaterHistory:
                     self._layouts.append(decode_layout(reply.layout))
 
     async def _judge(self) -> None:
-        """Compares what other nodes have shown with the layout register. Without a quorum, it keeps that for later."""
+        """Compares what other nodes have shown with the current layout. If that is unknown, it keeps it for later."""
         core = self._core
-        callers = set(core.copies.strangers)
+        callers = dict(core.copies.strangers)
 
         def describe(own: Layout) -> str:
             authority = self._member.identity.authority
             return describe_later_history(own, core.me, authority, callers, self._layouts)
 
         if describe(core.layout):
-            try:  # this node may merely not have heard of the latest change yet
-                self._missed_event = describe(await core.agreement.refresh(core.registers))
+            try:
+                self._missed_event = describe(await self._read_current_layout())
             except ClusterError:
                 return
-        core.copies.strangers -= callers
+        for node in callers:
+            del core.copies.strangers[node]
         self._layouts = []
+
+    async def _read_current_layout(self) -> Layout:
+        """Returns a layout that lacks no change of which this node has merely not heard yet. Raises ClusterError.
+
+        The only member needs no quorum for that if it has the layouts of all its drives. It must not wait for one,
+        because a forced recovery of its rolled-back drives would split the store.
+        """
+        core = self._core
+        has_all_copies = all(drive.layout is not None for drive in self._slots.drives)
+        if has_all_copies and core.layout.members == [core.me]:
+            return await core.agreement.open()
+        return await core.agreement.refresh(core.registers)

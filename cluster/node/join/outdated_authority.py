@@ -12,7 +12,7 @@ from cluster.state.backup import RESTORE_NEWEST
 from cluster.transport.tls.identity import Authority, fingerprint
 
 REPLACE_RESTORED = (
-    "Such a node cannot rejoin. If the other nodes have a quorum without it, replace it: while it is stopped, move the "
+    "Such a node cannot rejoin. If the newer nodes have a quorum without it, replace it: while it is stopped, move the "
     "contents of its drives and of its state directory away, and keep them until its data is rebuilt. Then start it "
     "once with STORECTL_NODE_REPLACE_VOLUMES=mounted, the cluster secret and all seeds, or else let it join with a new "
     "token"

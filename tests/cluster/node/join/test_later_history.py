@@ -35,47 +35,53 @@ ROTATED = change_node(OWN, ME, authority=fingerprint(NEW.certificate))
 @pytest.mark.parametrize(
     ("callers", "layouts", "event"),
     [
-        ([STRANGER], [], "node 9 joined its cluster"),
-        ([], [OWN, GROWN], "node 9 joined its cluster"),
-        ([], [ROTATED], "the last rotation of the certificate authority"),
-        ([NodeId(2)], [OWN, change_node(OWN, NodeId(2), name="renamed")], ""),
+        ({STRANGER: "host"}, [], "the node at host joined its cluster"),
+        ({}, [OWN, GROWN], "the node at new:4000 joined its cluster"),
+        ({}, [ROTATED], "the last rotation of the certificate authority"),
+        ({NodeId(2): "host"}, [OWN, change_node(OWN, NodeId(2), name="renamed")], ""),
     ],
 )
 @pytest.mark.parametrize(
-    "former", [{}, {"token_salt": b"s"}, {"revoked": (3,)}, {"recovery": Recovery(5, 5, ())}]
+    "former", [{}, {"token_salt": b"s"}, {"revoked": (3,)}, {"recovery": Recovery(5, 5, (3,))}]
 )
 def test_only_a_node_without_former_members_believes_strangers(callers, layouts, event, former):
     found = describe_later_history(replace(OWN, **former), ME, OLD, callers, layouts)
     assert found == ("" if former else event)
 
 
+def test_a_forced_recovery_that_has_excluded_nobody_leaves_no_former_member():
+    recovered = replace(OWN, recovery=Recovery(5, 5, ()))
+    assert describe_later_history(recovered, ME, OLD, {}, [GROWN])
+
+
 def test_the_layout_of_a_peer_that_is_behind_shows_nothing():
-    assert describe_later_history(ROTATED, ME, NEW, [], [OWN]) == ""
-    assert describe_later_history(GROWN, ME, OLD, [STRANGER], [OWN]) == ""
+    assert describe_later_history(ROTATED, ME, NEW, {}, [OWN]) == ""
+    assert describe_later_history(GROWN, ME, OLD, {STRANGER: "host"}, [OWN]) == ""
 
 
-async def grow_and_restore(root):
-    """Lets a second node join with a token, and then takes the first one back to before that."""
+async def grow_and_restore(root, part="."):
+    """Lets a second node join with a token, and then takes a part of the first one back to before that."""
     async with start(root, "first"):
         pass
-    shutil.copytree(root / "first", root / "snapshot")
+    shutil.copytree(root / "first" / part, root / "snapshot")
     async with start(root, "first") as first, start(root, "second", first):
         pass
-    shutil.rmtree(root / "first")
-    (root / "snapshot").rename(root / "first")
+    shutil.rmtree(root / "first" / part)
+    (root / "snapshot").rename(root / "first" / part)
 
 
+@pytest.mark.parametrize("part", [".", "drive"])  # a drive alone is rolled back, and has no quorum
 @in_time
-async def test_a_node_from_before_the_growth_does_not_start_beside_its_peer(tmp_path):
-    await grow_and_restore(tmp_path)
+async def test_a_node_from_before_the_growth_does_not_start_beside_its_peer(tmp_path, part):
+    await grow_and_restore(tmp_path, part)
     async with start(tmp_path, "second"):
-        await fails_to_start("made before node .* joined", start(tmp_path, "first"))
+        await fails_to_start("made before the node at .* joined", start(tmp_path, "first"))
 
 
 @in_time
 async def test_a_node_from_before_the_growth_stops_when_its_peer_returns(tmp_path):
     await grow_and_restore(tmp_path)
-    refusal = pytest.RaisesExc(ConfigError, match="made before node .* joined")
+    refusal = pytest.RaisesExc(ConfigError, match="made before the node at .* joined")
     with pytest.RaisesGroup(refusal, flatten_subgroups=True, allow_unwrapped=True):
         async with start(tmp_path, "first"), start(tmp_path, "second"):
             await trio.sleep_forever()
