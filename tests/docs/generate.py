@@ -21,6 +21,7 @@ from ext.loading import load_extensions
 from tests.docs.hardware import GUIDE
 from tests.support.checkout import ROOT
 from tests.support.disks.sweep.page import render_disk_faults
+from tests.support.restores.page import render_restores
 
 load_extensions((), {})  # registers the meters of the built-in extensions
 
@@ -80,6 +81,7 @@ def render_pages() -> dict[Path, str]:
         / "hardware.md": f"# Hardware\n\n{_NOTICE.format('tests/docs/hardware.py')}\n\n{GUIDE}\n",
         REFERENCE / "disk-faults.md": render_disk_faults(),
         REFERENCE / "metrics.md": "\n\n".join(_render_metrics()) + "\n",
+        REFERENCE / "restores.md": render_restores(),
         REFERENCE / "settings.md": "\n\n".join(_render_settings()) + "\n",
     }
 

@@ -1,0 +1,139 @@
+"""The advice that an operator understands: the words by which a message gives it, and what to do then."""
+
+import json
+import re
+from collections.abc import Callable
+
+import attrs
+
+from tests.e2e.restores.machines import Machine
+from tests.e2e.restores.snapshots import erase
+from tests.e2e.restores.stores import Store
+from tests.support.restores.outcomes import Step
+
+
+class RefusedError(Exception):
+    """A command has failed. Its output may give further advice."""
+
+
+@attrs.frozen
+class Occasion:
+    """A message that gives advice."""
+
+    store: Store
+    machine: Machine  # that has given it
+    words: re.Match[str]
+    given_up: set[str]  # gets the keys that the operator deletes
+
+    def run(self, *arguments: str) -> str:
+        """Runs a command on the machine, and returns its output. Raises RefusedError."""
+        return _run(self.machine, *arguments)
+
+
+@attrs.frozen
+class Advice:
+    """A step, the pattern of the messages that ask for it, and the function that takes it."""
+
+    step: Step
+    pattern: str
+    follow: Callable[[Occasion], object]
+
+
+def _run(machine: Machine, *arguments: str) -> str:
+    ended = machine.run(*arguments)
+    if ended.returncode != 0:
+        raise RefusedError(" ".join(f"{ended.stdout} {ended.stderr}".split()))
+    return ended.stdout
+
+
+def _name_seeds(at: Occasion) -> None:
+    at.machine.seeds = tuple(machine.peer_address for machine in at.store.machines)
+    at.machine.start()
+
+
+def _empty_state(at: Occasion) -> None:
+    at.machine.kill()
+    erase(at.machine.state)
+    at.machine.start()
+
+
+def _empty_node(at: Occasion) -> None:
+    at.machine.kill()
+    for directory in (at.machine.state, *at.machine.disks):
+        erase(directory)
+    at.machine.start()
+
+
+def _restore_secrets(at: Occasion) -> None:
+    at.machine.kill()
+    if "empty state directory" in at.words.string:
+        erase(at.machine.state)
+    try:
+        at.run("cluster", "restore", str(at.store.backup))
+    finally:
+        at.machine.start()
+
+
+def _replace_volumes(at: Occasion) -> None:
+    at.machine.start(STORECTL_NODE_REPLACE_VOLUMES=at.words[1])
+
+
+def _move_state(at: Occasion) -> None:
+    at.machine.moved_state = at.machine.system / "state"
+    at.machine.start()
+
+
+def _join_with_token(at: Occasion) -> None:
+    member = next(machine for machine in reversed(at.store.machines) if machine is not at.machine)
+    at.machine.start(STORECTL_JOIN_TOKEN=_run(member, "node", "token").strip())
+
+
+def _recover(at: Occasion) -> None:
+    at.run("cluster", "recover", "--old-members-stopped")
+
+
+def _replace_drives(at: Occasion) -> None:
+    at.run("drive", "replace", "--yes", "--no-wait")
+
+
+def _retire_node(at: Occasion) -> None:
+    at.run("node", "retire", at.words[1], "--yes", "--no-wait")
+
+
+def _remove_node(at: Occasion) -> None:
+    at.run("node", "remove", at.words[1], "--yes")
+
+
+def _give_up_objects(at: Occasion) -> None:
+    report = json.loads(at.machine.run("heal", "status", "--json").stdout)
+    for lost in report["lost"]:
+        at.given_up.add(lost["key"])
+        version = f"--version-id={lost['version_id']}"
+        at.run("heal", "give-up", lost["bucket"], lost["key"], version, "--yes")
+
+
+def _resume_collection(at: Occasion) -> None:
+    at.run("cluster", "resume-gc")
+
+
+def _promote(at: Occasion) -> None:
+    at.run("cluster", "promote", "--all", "--yes")
+
+
+# If the messages give several pieces of advice, the operator tries the earlier one first.
+ADVICE = (
+    Advice(Step.NAME_SEEDS, r"only seed|names only (this node|itself)", _name_seeds),
+    Advice(Step.REPLACE_VOLUMES, r"the node once with \w+_REPLACE_VOLUMES=(\w+)", _replace_volumes),
+    Advice(Step.MOVE_STATE, r"--state NEW", _move_state),
+    Advice(Step.RESTORE_SECRETS, r"storectl cluster restore", _restore_secrets),
+    Advice(Step.EMPTY_STATE, r"[Ee]mpty (its|the) state directory", _empty_state),
+    Advice(Step.EMPTY_NODE, r"[Ee]mpty (its|the) drives and (its|the) state", _empty_node),
+    Advice(Step.JOIN_WITH_TOKEN, r"STORECTL_JOIN_TOKEN", _join_with_token),
+    Advice(Step.REPLACE_DRIVE, r"storectl drive replace", _replace_drives),
+    Advice(Step.RECOVER, r"storectl cluster recover", _recover),
+    Advice(Step.RETIRE_NODE, r"join, run `storectl node retire (\S+)`", _retire_node),
+    Advice(Step.REMOVE_NODE, r"storectl node remove (\S+)`", _remove_node),
+    Advice(Step.GIVE_UP, r"storectl heal (give-up|status)", _give_up_objects),
+    Advice(Step.RESUME_GC, r"storectl cluster resume-gc", _resume_collection),
+    Advice(Step.PROMOTE, r"storectl cluster promote --all", _promote),
+)

@@ -1,0 +1,89 @@
+"""Restores each part of each kind of store to each moment, and compares the result with docs/reference/restores.md.
+
+`pytest tests/e2e/restores -k grown-first_machine-empty` runs one cell. The cells of a store share its history, and run
+in turn at the same paths and ports.
+"""
+
+import functools
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.restores.operators import Operator, StuckError
+from tests.e2e.restores.rollbacks import return_to_present, roll_back
+from tests.e2e.restores.stores import build_store
+from tests.e2e.restores.witness import UnansweredError, Witness
+from tests.support.restores.cells import Kind, Moment
+from tests.support.restores.outcomes import OUTCOMES, Loss, Outcome
+from tests.support.waiting import block_until
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+LOSSES = {  # by whether the newest copies are gone, and whether objects were given up
+    (False, False): Loss.NOTHING,
+    (False, True): Loss.LISTED,
+    (True, False): Loss.LATER,
+    (True, True): Loss.LATER_AND_LISTED,
+}
+
+
+@pytest.fixture(scope="module")
+def built_store(tmp_path_factory):
+    """A function that returns the store of a kind, which it builds at its first call."""
+    device = tmp_path_factory.getbasetemp().stat().st_dev
+    places = (Path(tempfile.gettempdir()), Path("/dev/shm"))
+    others = [place for place in places if place.is_dir() and place.stat().st_dev != device]
+    with tempfile.TemporaryDirectory(dir=others[0] if others else None) as other_disk:
+
+        @functools.cache
+        def build(kind):
+            if kind is Kind.MIRROR and not others:
+                pytest.skip("the disks of the mirror need two file systems")
+            return build_store(kind, tmp_path_factory.mktemp(kind.name.lower()), Path(other_disk))
+
+        yield build
+
+
+@pytest.fixture
+def store(built_store, cell, tmp_path):
+    store = return_to_present(built_store(cell.kind), tmp_path)
+    yield store
+    store.kill()
+
+
+@pytest.mark.parametrize("cell", OUTCOMES, ids=lambda cell: cell.name)
+def test_restore(store, cell):
+    rollback = roll_back(store, cell)
+    witness = Witness(store, store.history[rollback.newest])
+    operator = Operator(store, witness, OUTCOMES[cell].steps)
+    start_others(store, rollback.machines)
+
+    problems = []
+    try:
+        with witness.watching():
+            for machine in rollback.machines:
+                machine.start()
+            operator.attend()
+        if not witness.wrong:
+            witness.check_everything()
+    except (StuckError, UnansweredError) as error:
+        problems.append(f"{type(error).__name__}: {error}")
+    problems += sorted(witness.wrong)
+
+    loss = LOSSES[rollback.newest is not Moment.PRESENT, bool(witness.given_up)]
+    outcome = Outcome(frozenset(operator.steps), loss)
+    if not problems and outcome != OUTCOMES[cell]:
+        steps = sorted(step.name for step in outcome.steps)
+        problems.append(f"The page differs from the result: {steps}, {loss.name}")
+    if problems:
+        pytest.fail("\n".join([*problems, "The operator's steps:", *operator.diary]), pytrace=False)
+
+
+def start_others(store, restored):
+    """Starts the machines that were not restored, so that the restored ones can reach a newer copy."""
+    others = [machine for machine in store.machines if machine not in restored]
+    for machine in others:
+        machine.start()
+    for machine in others:
+        block_until(machine.ask_status, describe=machine.log.read_text)

@@ -1,0 +1,118 @@
+"""What must happen in each cell of the sweep of restores. The test and the page both read this table."""
+
+from enum import Enum
+
+import attrs
+
+from tests.support.restores.cells import Cell, Kind, Moment, Part
+
+
+class Step(Enum):
+    """Something that a message tells the operator to do. The page shows them in this order."""
+
+    NAME_SEEDS = "name all nodes as `--seed`"
+    EMPTY_STATE = "empty the state directory"
+    RESTORE_SECRETS = "`cluster restore` with the newest backup"
+    RECOVER = "`cluster recover`"
+    EMPTY_NODE = "empty the node's disks and its state directory"
+    REPLACE_VOLUMES = "start once with `STORECTL_NODE_REPLACE_VOLUMES`"
+    MOVE_STATE = "start with a new `--state`"
+    JOIN_WITH_TOKEN = "join with a token"
+    REPLACE_DRIVE = "`drive replace`"
+    RETIRE_NODE = "`node retire`"
+    REMOVE_NODE = "`node remove`"
+    GIVE_UP = "`heal give-up`"
+    RESUME_GC = "`cluster resume-gc`"
+    PROMOTE = "`cluster promote --all`"
+
+
+class Loss(Enum):
+    """What clients no longer get afterwards."""
+
+    NOTHING = "nothing"
+    LISTED = "the objects that are listed"
+    LATER = "later changes"
+    LATER_AND_LISTED = "later changes, and the objects that are listed"
+
+
+@attrs.frozen
+class Outcome:
+    """The steps that lead back to a healthy store, and what that store has lost."""
+
+    steps: frozenset[Step]
+    loss: Loss
+
+
+def _after(*steps: Step, loss: Loss = Loss.NOTHING) -> Outcome:
+    return Outcome(frozenset(steps), loss)
+
+
+_HEALS = _after()
+_RESTORED = _after(loss=Loss.LATER)
+_NEW_DRIVE = _after(Step.REPLACE_DRIVE)
+_NEW_MEMBER = _after(Step.REPLACE_VOLUMES)
+_FORCED = (Step.RECOVER, Step.RESUME_GC)
+_RECOVERED = _after(*_FORCED, Step.GIVE_UP, loss=Loss.LISTED)
+_RECOVERED_IN_TURN = _after(*_FORCED, Step.GIVE_UP, loss=Loss.LATER_AND_LISTED)
+_NEW_DRIVES = _after(*_FORCED, Step.REPLACE_DRIVE, Step.GIVE_UP, loss=Loss.LISTED)
+_NEW_MEMBERS = _after(*_FORCED, Step.RETIRE_NODE, Step.REMOVE_NODE, Step.GIVE_UP, loss=Loss.LISTED)
+
+_COLUMNS = (Moment.EMPTY, Moment.MINUTE, Moment.ROTATION, Moment.GROWTH)
+
+# Each row has an outcome for each of the columns. None marks a cell that means nothing, or repeats another:
+# - If all drives are empty, nothing is left of the store.
+# - Only a store that has grown has a time before that. Its later machines were empty then.
+# - All copies from one moment are a stopped store, whichever moment that is.
+# - The disks of a node differ only in whether they hold the state directory. Another disk is tried once anyway.
+# - A single node is its only machine, and with one drive, "most" and "all" are the same.
+_TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
+    Kind.SINGLE: {
+        Part.FIRST_DISK: (None, _RESTORED, _RESTORED, None),
+        Part.STATE: (_HEALS, _HEALS, _HEALS, None),
+        Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
+    },
+    Kind.MIRROR: {
+        Part.FIRST_DISK: (_NEW_DRIVE, _NEW_DRIVE, _NEW_DRIVE, None),
+        Part.LAST_DISK: (_NEW_DRIVE, _NEW_DRIVE, _NEW_DRIVE, None),
+        Part.STATE: (_HEALS, _HEALS, _HEALS, None),
+        Part.MOST_DRIVES: (None, _after(*_FORCED, loss=Loss.LATER), _RESTORED, None),
+        Part.ALL_IN_TURN: (None, _RESTORED, _RESTORED, None),
+        Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
+    },
+    Kind.SIX: {
+        Part.FIRST_DISK: (_NEW_DRIVE, _HEALS, _HEALS, None),
+        Part.LAST_DISK: (None, _HEALS, None, None),
+        Part.STATE: (_HEALS, _HEALS, _HEALS, None),
+        Part.MOST_DRIVES: (_NEW_DRIVES, _RECOVERED, _RECOVERED, None),
+        Part.MOST_WITH_STATE: (_NEW_DRIVES, _RECOVERED, _RECOVERED, None),
+        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _RECOVERED_IN_TURN, None),
+        Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
+    },
+    Kind.FORMED: {
+        Part.FIRST_DISK: (_NEW_DRIVE, _HEALS, _HEALS, None),
+        Part.STATE: (_HEALS, _HEALS, _HEALS, None),
+        Part.FIRST_MACHINE: (_NEW_MEMBER, _HEALS, _HEALS, None),
+        Part.LAST_MACHINE: (_NEW_MEMBER, _HEALS, _HEALS, None),
+        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _RECOVERED, None),
+        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _RECOVERED_IN_TURN, None),
+        Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
+    },
+    Kind.GROWN: {
+        Part.FIRST_DISK: (_NEW_MEMBER, _HEALS, _HEALS, _HEALS),
+        Part.STATE: (_HEALS, _HEALS, _HEALS, _HEALS),
+        Part.FIRST_MACHINE: (_NEW_MEMBER, _HEALS, _HEALS, _HEALS),
+        Part.OWN_SEED: (_after(Step.NAME_SEEDS, Step.REPLACE_VOLUMES), None, None, None),
+        Part.LAST_MACHINE: (_NEW_MEMBER, _HEALS, _HEALS, None),
+        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _RECOVERED, _NEW_MEMBERS),
+        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _RECOVERED_IN_TURN, None),
+        Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
+    },
+}
+
+OUTCOMES = {
+    Cell(kind, part, moment): outcome
+    for kind, rows in _TABLES.items()
+    for part, row in rows.items()
+    for moment, outcome in zip(_COLUMNS, row, strict=True)
+    if outcome is not None
+}
