@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Callable
+from pathlib import Path
 
 import attrs
 
@@ -65,11 +66,19 @@ def _empty_node(at: Occasion) -> None:
 
 
 def _restore_secrets(at: Occasion) -> None:
+    _restore_backup(at, at.store.backup)
+
+
+def _restore_older_secrets(at: Occasion) -> None:
+    _restore_backup(at, at.store.older_backup)
+
+
+def _restore_backup(at: Occasion, backup: Path) -> None:
     at.machine.kill()
     if "empty state directory" in at.words.string:
         erase(at.machine.state)
     try:
-        at.run("cluster", "restore", str(at.store.backup))
+        at.run("cluster", "restore", str(backup))
     finally:
         at.machine.start()
 
@@ -125,6 +134,7 @@ ADVICE = (
     Advice(Step.NAME_SEEDS, r"only seed|names only (this node|itself)", _name_seeds),
     Advice(Step.REPLACE_VOLUMES, r"the node once with \w+_REPLACE_VOLUMES=(\w+)", _replace_volumes),
     Advice(Step.MOVE_STATE, r"--state NEW", _move_state),
+    Advice(Step.RESTORE_OLDER_SECRETS, r"restore \w+ backup from before", _restore_older_secrets),
     Advice(Step.RESTORE_SECRETS, r"storectl cluster restore", _restore_secrets),
     Advice(Step.EMPTY_STATE, r"[Ee]mpty (its|the) state directory", _empty_state),
     Advice(Step.EMPTY_NODE, r"[Ee]mpty (its|the) drives and (its|the) state", _empty_node),

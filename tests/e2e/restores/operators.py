@@ -69,9 +69,10 @@ class Operator:
         while not self._witness.wrong:
             reports = [_read_report(machine) for machine in self._store.machines]
             offers = list(self._find_advice(reports))
-            if not offers and all(self._store.is_healthy(report.status) for report in reports):
-                return
             calm_seconds = self._measure_calm(reports)
+            is_healthy = all(self._store.is_healthy(report.status) for report in reports)
+            if is_healthy and not offers and calm_seconds > _SETTLED_SECONDS:
+                return
             if calm_seconds > _STUCK_SECONDS or time.monotonic() > deadline:
                 raise StuckError("\n".join(map(_describe, reports)))
             for advice, occasion in offers:

@@ -42,7 +42,10 @@ def roll_back(store: Store, cell: Cell) -> Rollback:
         machines = [first]
         directories = _choose_directories(first, cell.part)
         for directory in directories:
-            snapshot.restore_files(directory)
+            if cell.part is Part.FIRST_DISK_BLOCKS:
+                snapshot.restore_blocks(first, directory)
+            else:
+                snapshot.restore_files(directory)
         drives = {drive for machine in store.machines for drive in machine.drives}
         is_any_drive_current = not drives.issubset(directories)
     return Rollback(machines, Moment.PRESENT if is_any_drive_current else cell.moment)
@@ -56,7 +59,7 @@ def _restore_in_turn(store: Store, moment: Moment) -> Rollback:
     if len(store.machines) > 1:
         store.snapshot(Moment.SECONDS).restore_machine(last)
     else:
-        store.snapshot(Moment.SECONDS).restore_files(last.disks[-1])
+        store.snapshot(Moment.SECONDS).restore_blocks(last, last.disks[-1])
     return Rollback(store.machines, Moment.SECONDS)
 
 
@@ -75,6 +78,7 @@ def _choose_directories(machine: Machine, part: Part) -> list[Path]:
     majority = machine.drives[: len(machine.drives) // 2 + 1]
     choices = {
         Part.FIRST_DISK: machine.disks[:1],
+        Part.FIRST_DISK_BLOCKS: machine.disks[:1],
         Part.LAST_DISK: machine.disks[-1:],
         Part.STATE: [machine.state],
         Part.MOST_DRIVES: majority,

@@ -35,20 +35,23 @@ class Snapshot:
         if self._locate(directory).exists():
             _copy(self._locate(directory), directory)
 
-    def restore_machine(self, machine: Machine) -> None:
-        """Restores all files of a machine as a snapshot of its blocks does.
+    def restore_blocks(self, machine: Machine, volume: Path) -> None:
+        """Restores a volume of a machine as a snapshot of its blocks does.
 
         That preserves inode numbers and ctimes, which no program can set. A drive recognizes a copy by the ones that it
         has recorded, so these records are brought up to date instead.
         """
-        for volume in machine.volumes:
-            self.restore_files(volume)
+        self.restore_files(volume)
         for drive in machine.drives:
             recorded = read_whereabouts(drive)
-            if recorded is not None:
+            if recorded is not None and drive.is_relative_to(volume):
                 record_origin(drive, drive)
                 present = observe_drive(drive, recorded.hardware)
                 write_whereabouts(drive, replace(present, path=recorded.path))
+
+    def restore_machine(self, machine: Machine) -> None:
+        for volume in machine.volumes:
+            self.restore_blocks(machine, volume)
 
     def _locate(self, path: Path) -> Path:
         return self.archive / path.relative_to("/")

@@ -30,6 +30,11 @@ class Store:
         """The newest backup of the secrets."""
         return self.root / "backup"
 
+    @property
+    def older_backup(self) -> Path:
+        """The backup of the secrets from before the rotation."""
+        return self.root / "older-backup"
+
     def snapshot(self, moment: Moment) -> Snapshot:
         return Snapshot(self.root / "snapshots" / moment.name)
 
@@ -123,6 +128,7 @@ def _grow(store: Store) -> Contents:
 
 def _live(store: Store, contents: Contents) -> None:
     first = store.machines[0]
+    first.run("cluster", "backup", str(store.older_backup)).check_returncode()
     _save(store, Moment.ROTATION, contents)
     rotation = ("cluster", "rotate", "master-key", "authority", f"--backup={store.backup}", "--yes")
     rotated = first.run(*rotation)

@@ -65,11 +65,11 @@ def test_restore(store, cell):
             for machine in rollback.machines:
                 machine.start()
             operator.attend()
-        if not witness.wrong:
-            witness.check_everything()
+        witness.check_everything()
     except (StuckError, UnansweredError) as error:
         problems.append(f"{type(error).__name__}: {error}")
-    problems += sorted(witness.wrong)
+    if witness.wrong:
+        problems.append(f"Wrong answers: {'; '.join(sorted(witness.wrong))}")
 
     loss = LOSSES[rollback.newest is not Moment.PRESENT, bool(witness.given_up)]
     outcome = Outcome(frozenset(operator.steps), loss)

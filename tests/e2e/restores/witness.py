@@ -16,7 +16,7 @@ from tests.e2e.restores.machines import ROOT_KEYS, Machine
 from tests.e2e.restores.stores import Store
 from tests.support.e2e.client import Client
 
-_PAUSE_SECONDS = 0.05
+_PAUSE_SECONDS = 0.02
 
 
 class UnansweredError(Exception):

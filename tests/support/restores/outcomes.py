@@ -13,6 +13,7 @@ class Step(Enum):
     NAME_SEEDS = "name all nodes as `--seed`"
     EMPTY_STATE = "empty the state directory"
     RESTORE_SECRETS = "`cluster restore` with the newest backup"
+    RESTORE_OLDER_SECRETS = "`cluster restore` with the backup from before the rotation"
     RECOVER = "`cluster recover`"
     EMPTY_NODE = "empty the node's disks and its state directory"
     REPLACE_VOLUMES = "start once with `STORECTL_NODE_REPLACE_VOLUMES`"
@@ -52,6 +53,9 @@ _RESTORED = _after(loss=Loss.LATER)
 _NEW_DRIVE = _after(Step.REPLACE_DRIVE)
 _NEW_MEMBER = _after(Step.REPLACE_VOLUMES)
 _FORCED = (Step.RECOVER, Step.RESUME_GC)
+_NEEDS_BACKUP = _after(Step.RESTORE_SECRETS)
+_REMIRRORED = _after(*_FORCED)
+_TAKEN_BACK = _after(*_FORCED, loss=Loss.LATER)
 _RECOVERED = _after(*_FORCED, Step.GIVE_UP, loss=Loss.LISTED)
 _RECOVERED_IN_TURN = _after(*_FORCED, Step.GIVE_UP, loss=Loss.LATER_AND_LISTED)
 _NEW_DRIVES = _after(*_FORCED, Step.REPLACE_DRIVE, Step.GIVE_UP, loss=Loss.LISTED)
@@ -67,16 +71,33 @@ _COLUMNS = (Moment.EMPTY, Moment.MINUTE, Moment.ROTATION, Moment.GROWTH)
 # - A single node is its only machine, and with one drive, "most" and "all" are the same.
 _TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
     Kind.SINGLE: {
-        Part.FIRST_DISK: (None, _RESTORED, _RESTORED, None),
-        Part.STATE: (_HEALS, _HEALS, _HEALS, None),
+        Part.FIRST_DISK: (
+            None,
+            _after(Step.PROMOTE, loss=Loss.LATER),
+            _after(Step.RESTORE_OLDER_SECRETS, Step.PROMOTE, loss=Loss.LATER),
+            None,
+        ),
+        Part.FIRST_DISK_BLOCKS: (None, _TAKEN_BACK, None, None),
+        Part.STATE: (_NEEDS_BACKUP, _HEALS, _NEEDS_BACKUP, None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
     Kind.MIRROR: {
-        Part.FIRST_DISK: (_NEW_DRIVE, _NEW_DRIVE, _NEW_DRIVE, None),
-        Part.LAST_DISK: (_NEW_DRIVE, _NEW_DRIVE, _NEW_DRIVE, None),
+        Part.FIRST_DISK: (
+            _after(Step.RESTORE_SECRETS, *_FORCED, Step.REPLACE_DRIVE),
+            _REMIRRORED,
+            _after(Step.RESTORE_SECRETS, *_FORCED),
+            None,
+        ),
+        Part.FIRST_DISK_BLOCKS: (None, _REMIRRORED, None, None),
+        Part.LAST_DISK: (_after(*_FORCED, Step.REPLACE_DRIVE), _REMIRRORED, _REMIRRORED, None),
         Part.STATE: (_HEALS, _HEALS, _HEALS, None),
-        Part.MOST_DRIVES: (None, _after(*_FORCED, loss=Loss.LATER), _RESTORED, None),
-        Part.ALL_IN_TURN: (None, _RESTORED, _RESTORED, None),
+        Part.MOST_DRIVES: (None, _TAKEN_BACK, _TAKEN_BACK, None),
+        Part.ALL_IN_TURN: (
+            None,
+            _TAKEN_BACK,
+            _after(Step.RESTORE_SECRETS, *_FORCED, loss=Loss.LATER),
+            None,
+        ),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
     Kind.SIX: {
@@ -90,7 +111,7 @@ _TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
     },
     Kind.FORMED: {
         Part.FIRST_DISK: (_NEW_DRIVE, _HEALS, _HEALS, None),
-        Part.STATE: (_HEALS, _HEALS, _HEALS, None),
+        Part.STATE: (_HEALS, _HEALS, _NEEDS_BACKUP, None),
         Part.FIRST_MACHINE: (_NEW_MEMBER, _HEALS, _HEALS, None),
         Part.LAST_MACHINE: (_NEW_MEMBER, _HEALS, _HEALS, None),
         Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _RECOVERED, None),
