@@ -26,6 +26,14 @@ class Occasion:
     words: re.Match[str]
     given_up: set[str]  # gets the keys that the operator deletes
 
+    @property
+    def subject(self) -> Machine:
+        """The machine that the message suspects of a restore, or else the one that has given it."""
+        for machine in self.store.machines:
+            if f"node {machine.name} may have been restored" in self.words.string:
+                return machine
+        return self.machine
+
     def run(self, *arguments: str) -> str:
         """Runs a command on the machine, and returns its output. Raises RefusedError."""
         return _run(self.machine, *arguments)
@@ -52,17 +60,12 @@ def _name_seeds(at: Occasion) -> None:
     at.machine.start()
 
 
-def _empty_state(at: Occasion) -> None:
-    at.machine.kill()
-    erase(at.machine.state)
-    at.machine.start()
-
-
 def _empty_node(at: Occasion) -> None:
-    at.machine.kill()
-    for directory in (at.machine.state, *at.machine.disks):
+    machine = at.subject
+    machine.kill()
+    for directory in (machine.state, *machine.disks):
         erase(directory)
-    at.machine.start()
+    machine.start(STORECTL_NODE_REPLACE_VOLUMES=at.words[1])
 
 
 def _restore_secrets(at: Occasion) -> None:
@@ -115,6 +118,8 @@ def _remove_node(at: Occasion) -> None:
 
 def _give_up_objects(at: Occasion) -> None:
     report = json.loads(at.machine.run("heal", "status", "--json").stdout)
+    if not report["lost"]:
+        raise RefusedError("`heal status` lists no object")
     for lost in report["lost"]:
         at.given_up.add(lost["key"])
         version = f"--version-id={lost['version_id']}"
@@ -131,13 +136,12 @@ def _promote(at: Occasion) -> None:
 
 # If the messages give several pieces of advice, the operator tries the earlier one first.
 ADVICE = (
-    Advice(Step.NAME_SEEDS, r"only seed|names only (this node|itself)", _name_seeds),
+    Advice(Step.NAME_SEEDS, r"give it all other nodes as --seed", _name_seeds),
     Advice(Step.REPLACE_VOLUMES, r"the node once with \w+_REPLACE_VOLUMES=(\w+)", _replace_volumes),
     Advice(Step.MOVE_STATE, r"--state NEW", _move_state),
     Advice(Step.RESTORE_OLDER_SECRETS, r"restore \w+ backup from before", _restore_older_secrets),
     Advice(Step.RESTORE_SECRETS, r"storectl cluster restore", _restore_secrets),
-    Advice(Step.EMPTY_STATE, r"[Ee]mpty (its|the) state directory", _empty_state),
-    Advice(Step.EMPTY_NODE, r"[Ee]mpty (its|the) drives and (its|the) state", _empty_node),
+    Advice(Step.EMPTY_NODE, r"move the contents of its drives.*VOLUMES=(\w+)", _empty_node),
     Advice(Step.JOIN_WITH_TOKEN, r"STORECTL_JOIN_TOKEN", _join_with_token),
     Advice(Step.REPLACE_DRIVE, r"storectl drive replace", _replace_drives),
     Advice(Step.RECOVER, r"storectl cluster recover", _recover),

@@ -11,9 +11,9 @@ from tests.support.restores.cells import Cell, Moment, Part
 
 @attrs.frozen
 class Rollback:
-    """What a restore has touched."""
+    """The result of a restore."""
 
-    machines: list[Machine]
+    machines: list[Machine]  # that have an outdated part
     newest: Moment  # that any drive still has
 
 
@@ -58,9 +58,9 @@ def _restore_in_turn(store: Store, moment: Moment) -> Rollback:
     last = store.machines[-1]
     if len(store.machines) > 1:
         store.snapshot(Moment.SECONDS).restore_machine(last)
-    else:
-        store.snapshot(Moment.SECONDS).restore_blocks(last, last.disks[-1])
-    return Rollback(store.machines, Moment.SECONDS)
+        return Rollback(store.machines[:-1], Moment.SECONDS)
+    store.snapshot(Moment.SECONDS).restore_blocks(last, last.disks[-1])
+    return Rollback([last], Moment.SECONDS)
 
 
 def _choose_machines(store: Store, part: Part) -> list[Machine]:

@@ -65,7 +65,8 @@ def test_restore(store, cell):
             for machine in rollback.machines:
                 machine.start()
             operator.attend()
-        witness.check_everything()
+        if not witness.wrong:
+            witness.check_everything()
     except (StuckError, UnansweredError) as error:
         problems.append(f"{type(error).__name__}: {error}")
     if witness.wrong:
@@ -80,9 +81,9 @@ def test_restore(store, cell):
         pytest.fail("\n".join([*problems, "The operator's steps:", *operator.diary]), pytrace=False)
 
 
-def start_others(store, restored):
-    """Starts the machines that were not restored, so that the restored ones can reach a newer copy."""
-    others = [machine for machine in store.machines if machine not in restored]
+def start_others(store, outdated):
+    """Starts the machines that have no outdated part, so that the rest can reach a newer copy."""
+    others = [machine for machine in store.machines if machine not in outdated]
     for machine in others:
         machine.start()
     for machine in others:

@@ -5,7 +5,7 @@ from enum import Enum
 import attrs
 
 # A node that is killed may forget what it has seen within this period, so a shorter rollback can go unnoticed.
-UNNOTICED_SECONDS = 30
+UNNOTICED_SECONDS = 10
 
 
 class Kind(Enum):

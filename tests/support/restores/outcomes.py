@@ -11,11 +11,10 @@ class Step(Enum):
     """Something that a message tells the operator to do. The page shows them in this order."""
 
     NAME_SEEDS = "name all nodes as `--seed`"
-    EMPTY_STATE = "empty the state directory"
     RESTORE_SECRETS = "`cluster restore` with the newest backup"
     RESTORE_OLDER_SECRETS = "`cluster restore` with the backup from before the rotation"
     RECOVER = "`cluster recover`"
-    EMPTY_NODE = "empty the node's disks and its state directory"
+    EMPTY_NODE = "move the node's files away, and start once with `STORECTL_NODE_REPLACE_VOLUMES`"
     REPLACE_VOLUMES = "start once with `STORECTL_NODE_REPLACE_VOLUMES`"
     MOVE_STATE = "start with a new `--state`"
     JOIN_WITH_TOKEN = "join with a token"
@@ -48,18 +47,27 @@ def _after(*steps: Step, loss: Loss = Loss.NOTHING) -> Outcome:
     return Outcome(frozenset(steps), loss)
 
 
+def _with_backup(outcome: Outcome) -> Outcome:
+    return _after(Step.RESTORE_SECRETS, *outcome.steps, loss=outcome.loss)
+
+
 _HEALS = _after()
 _RESTORED = _after(loss=Loss.LATER)
 _NEW_DRIVE = _after(Step.REPLACE_DRIVE)
 _NEW_MEMBER = _after(Step.REPLACE_VOLUMES)
+_REINSTALLED = _after(Step.EMPTY_NODE)
 _FORCED = (Step.RECOVER, Step.RESUME_GC)
 _NEEDS_BACKUP = _after(Step.RESTORE_SECRETS)
-_REMIRRORED = _after(*_FORCED)
+_NEW_HALF = _after(*_FORCED, Step.REPLACE_DRIVE)
+_NEW_HALF_IN_TURN = _after(*_NEW_HALF.steps, loss=Loss.LATER)
 _TAKEN_BACK = _after(*_FORCED, loss=Loss.LATER)
 _RECOVERED = _after(*_FORCED, Step.GIVE_UP, loss=Loss.LISTED)
 _RECOVERED_IN_TURN = _after(*_FORCED, Step.GIVE_UP, loss=Loss.LATER_AND_LISTED)
 _NEW_DRIVES = _after(*_FORCED, Step.REPLACE_DRIVE, Step.GIVE_UP, loss=Loss.LISTED)
 _NEW_MEMBERS = _after(*_FORCED, Step.RETIRE_NODE, Step.REMOVE_NODE, Step.GIVE_UP, loss=Loss.LISTED)
+_REINSTALL = (*_FORCED, Step.EMPTY_NODE, Step.REMOVE_NODE, Step.GIVE_UP)
+_MOST_REINSTALLED = _after(*_REINSTALL, loss=Loss.LISTED)
+_REINSTALLED_IN_TURN = _after(*_REINSTALL, loss=Loss.LATER_AND_LISTED)
 
 _COLUMNS = (Moment.EMPTY, Moment.MINUTE, Moment.ROTATION, Moment.GROWTH)
 
@@ -82,22 +90,12 @@ _TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
     Kind.MIRROR: {
-        Part.FIRST_DISK: (
-            _after(Step.RESTORE_SECRETS, *_FORCED, Step.REPLACE_DRIVE),
-            _REMIRRORED,
-            _after(Step.RESTORE_SECRETS, *_FORCED),
-            None,
-        ),
-        Part.FIRST_DISK_BLOCKS: (None, _REMIRRORED, None, None),
-        Part.LAST_DISK: (_after(*_FORCED, Step.REPLACE_DRIVE), _REMIRRORED, _REMIRRORED, None),
+        Part.FIRST_DISK: (_with_backup(_NEW_HALF), _NEW_HALF, _with_backup(_NEW_HALF), None),
+        Part.FIRST_DISK_BLOCKS: (None, _NEW_HALF, None, None),
+        Part.LAST_DISK: (_NEW_HALF, _NEW_HALF, _NEW_HALF, None),
         Part.STATE: (_HEALS, _HEALS, _HEALS, None),
         Part.MOST_DRIVES: (None, _TAKEN_BACK, _TAKEN_BACK, None),
-        Part.ALL_IN_TURN: (
-            None,
-            _TAKEN_BACK,
-            _after(Step.RESTORE_SECRETS, *_FORCED, loss=Loss.LATER),
-            None,
-        ),
+        Part.ALL_IN_TURN: (None, _NEW_HALF_IN_TURN, _with_backup(_NEW_HALF_IN_TURN), None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
     Kind.SIX: {
@@ -105,27 +103,32 @@ _TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
         Part.LAST_DISK: (None, _HEALS, None, None),
         Part.STATE: (_HEALS, _HEALS, _HEALS, None),
         Part.MOST_DRIVES: (_NEW_DRIVES, _RECOVERED, _RECOVERED, None),
-        Part.MOST_WITH_STATE: (_NEW_DRIVES, _RECOVERED, _RECOVERED, None),
-        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _RECOVERED_IN_TURN, None),
+        Part.MOST_WITH_STATE: (
+            _with_backup(_NEW_DRIVES),
+            _RECOVERED,
+            _with_backup(_RECOVERED),
+            None,
+        ),
+        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _with_backup(_RECOVERED_IN_TURN), None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
     Kind.FORMED: {
         Part.FIRST_DISK: (_NEW_DRIVE, _HEALS, _HEALS, None),
         Part.STATE: (_HEALS, _HEALS, _NEEDS_BACKUP, None),
-        Part.FIRST_MACHINE: (_NEW_MEMBER, _HEALS, _HEALS, None),
-        Part.LAST_MACHINE: (_NEW_MEMBER, _HEALS, _HEALS, None),
-        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _RECOVERED, None),
-        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _RECOVERED_IN_TURN, None),
+        Part.FIRST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, None),
+        Part.LAST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, None),
+        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _MOST_REINSTALLED, None),
+        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _REINSTALLED_IN_TURN, None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
     Kind.GROWN: {
-        Part.FIRST_DISK: (_NEW_MEMBER, _HEALS, _HEALS, _HEALS),
-        Part.STATE: (_HEALS, _HEALS, _HEALS, _HEALS),
-        Part.FIRST_MACHINE: (_NEW_MEMBER, _HEALS, _HEALS, _HEALS),
+        Part.FIRST_DISK: (_NEW_MEMBER, _HEALS, _REINSTALLED, _REINSTALLED),
+        Part.STATE: (_HEALS, _HEALS, _NEEDS_BACKUP, _NEEDS_BACKUP),
+        Part.FIRST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, _REINSTALLED),
         Part.OWN_SEED: (_after(Step.NAME_SEEDS, Step.REPLACE_VOLUMES), None, None, None),
-        Part.LAST_MACHINE: (_NEW_MEMBER, _HEALS, _HEALS, None),
-        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _RECOVERED, _NEW_MEMBERS),
-        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _RECOVERED_IN_TURN, None),
+        Part.LAST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, None),
+        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _MOST_REINSTALLED, _MOST_REINSTALLED),
+        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _REINSTALLED_IN_TURN, None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
 }
