@@ -20,12 +20,7 @@ from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-LOSSES = {  # by whether the newest copies are gone, and whether objects were given up
-    (False, False): Loss.NOTHING,
-    (False, True): Loss.LISTED,
-    (True, False): Loss.LATER,
-    (True, True): Loss.LATER_AND_LISTED,
-}
+INLINE_BYTES = 4096
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +54,6 @@ def test_restore(store, cell):
     operator = Operator(store, witness, OUTCOMES[cell].steps)
     start_others(store, rollback.machines)
 
-    problems = []
     try:
         with witness.watching():
             for machine in rollback.machines:
@@ -67,18 +61,12 @@ def test_restore(store, cell):
             operator.attend()
         if not witness.wrong:
             witness.check_everything()
-    except (StuckError, UnansweredError) as error:
-        problems.append(f"{type(error).__name__}: {error}")
-    if witness.wrong:
-        problems.append(f"Wrong answers: {'; '.join(sorted(witness.wrong))}")
-
-    loss = LOSSES[rollback.newest is not Moment.PRESENT, bool(witness.given_up)]
-    outcome = Outcome(frozenset(operator.steps), loss)
-    if not problems and outcome != OUTCOMES[cell]:
-        steps = sorted(step.name for step in outcome.steps)
-        problems.append(f"The page differs from the result: {steps}, {loss.name}")
-    if problems:
-        pytest.fail("\n".join([*problems, "The operator's steps:", *operator.diary]), pytrace=False)
+        assert not witness.wrong, "\n".join(sorted(witness.wrong))
+        loss = classify_loss(store, cell.moment, rollback.newest, witness.given_up)
+        assert Outcome(frozenset(operator.steps), loss) == OUTCOMES[cell]
+    except (AssertionError, StuckError, UnansweredError) as error:
+        error.add_note("\n".join(["The operator's steps:", *operator.diary]))
+        raise
 
 
 def start_others(store, outdated):
@@ -88,3 +76,17 @@ def start_others(store, outdated):
         machine.start()
     for machine in others:
         block_until(machine.ask_status, describe=machine.log.read_text)
+
+
+def classify_loss(store, oldest, newest, given_up):
+    """Returns the loss in the terms of the page. The objects that were given up must be exactly those of one term."""
+    loss = Loss.NOTHING if newest is Moment.PRESENT else Loss.LATER_CHANGES
+    if not given_up:
+        return loss
+    objects = store.history[newest].objects
+    large = {key for key, body in objects.items() if len(body) > INLINE_BYTES}
+    if given_up == large:
+        return loss | Loss.LARGE_OBJECTS
+    earlier = store.history[oldest].objects if oldest in store.history else {}
+    assert given_up == {key for key in large if objects[key] != earlier.get(key)}
+    return loss | Loss.NEW_OBJECTS

@@ -1,6 +1,6 @@
 """What must happen in each cell of the sweep of restores. The test and the page both read this table."""
 
-from enum import Enum
+from enum import Enum, Flag, auto
 
 import attrs
 
@@ -26,13 +26,13 @@ class Step(Enum):
     PROMOTE = "`cluster promote --all`"
 
 
-class Loss(Enum):
-    """What clients no longer get afterwards."""
+class Loss(Flag):
+    """What clients no longer get afterwards. The page defines these."""
 
-    NOTHING = "nothing"
-    LISTED = "the objects that are listed"
-    LATER = "later changes"
-    LATER_AND_LISTED = "later changes, and the objects that are listed"
+    NOTHING = 0
+    LATER_CHANGES = auto()
+    NEW_OBJECTS = auto()
+    LARGE_OBJECTS = auto()
 
 
 @attrs.frozen
@@ -51,23 +51,33 @@ def _with_backup(outcome: Outcome) -> Outcome:
     return _after(Step.RESTORE_SECRETS, *outcome.steps, loss=outcome.loss)
 
 
+def _in_turn(outcome: Outcome) -> Outcome:
+    """Returns the outcome if the newest copy is from a snapshot, too."""
+    return _after(*outcome.steps, loss=outcome.loss | Loss.LATER_CHANGES)
+
+
+_FORCED = (Step.RECOVER, Step.RESUME_GC)
+
 _HEALS = _after()
-_RESTORED = _after(loss=Loss.LATER)
+_NEEDS_BACKUP = _after(Step.RESTORE_SECRETS)
 _NEW_DRIVE = _after(Step.REPLACE_DRIVE)
+_NEW_HALF = _after(*_FORCED, Step.REPLACE_DRIVE)
 _NEW_MEMBER = _after(Step.REPLACE_VOLUMES)
 _REINSTALLED = _after(Step.EMPTY_NODE)
-_FORCED = (Step.RECOVER, Step.RESUME_GC)
-_NEEDS_BACKUP = _after(Step.RESTORE_SECRETS)
-_NEW_HALF = _after(*_FORCED, Step.REPLACE_DRIVE)
-_NEW_HALF_IN_TURN = _after(*_NEW_HALF.steps, loss=Loss.LATER)
-_TAKEN_BACK = _after(*_FORCED, loss=Loss.LATER)
-_RECOVERED = _after(*_FORCED, Step.GIVE_UP, loss=Loss.LISTED)
-_RECOVERED_IN_TURN = _after(*_FORCED, Step.GIVE_UP, loss=Loss.LATER_AND_LISTED)
-_NEW_DRIVES = _after(*_FORCED, Step.REPLACE_DRIVE, Step.GIVE_UP, loss=Loss.LISTED)
-_NEW_MEMBERS = _after(*_FORCED, Step.RETIRE_NODE, Step.REMOVE_NODE, Step.GIVE_UP, loss=Loss.LISTED)
-_REINSTALL = (*_FORCED, Step.EMPTY_NODE, Step.REMOVE_NODE, Step.GIVE_UP)
-_MOST_REINSTALLED = _after(*_REINSTALL, loss=Loss.LISTED)
-_REINSTALLED_IN_TURN = _after(*_REINSTALL, loss=Loss.LATER_AND_LISTED)
+
+_RESTORED = _after(loss=Loss.LATER_CHANGES)
+_PROMOTED = _after(Step.PROMOTE, loss=Loss.LATER_CHANGES)
+_WITH_OLD_KEY = _after(Step.RESTORE_OLDER_SECRETS, Step.PROMOTE, loss=Loss.LATER_CHANGES)
+_TAKEN_BACK = _after(*_FORCED, loss=Loss.LATER_CHANGES)
+
+_RECOVERED = _after(*_FORCED, Step.GIVE_UP, loss=Loss.NEW_OBJECTS)
+_NEW_DRIVES = _after(*_FORCED, Step.REPLACE_DRIVE, Step.GIVE_UP, loss=Loss.LARGE_OBJECTS)
+_NEW_MEMBERS = _after(
+    *_FORCED, Step.RETIRE_NODE, Step.REMOVE_NODE, Step.GIVE_UP, loss=Loss.LARGE_OBJECTS
+)
+_TWO_REINSTALLED = _after(
+    *_FORCED, Step.EMPTY_NODE, Step.REMOVE_NODE, Step.GIVE_UP, loss=Loss.LARGE_OBJECTS
+)
 
 _COLUMNS = (Moment.EMPTY, Moment.MINUTE, Moment.ROTATION, Moment.GROWTH)
 
@@ -79,12 +89,7 @@ _COLUMNS = (Moment.EMPTY, Moment.MINUTE, Moment.ROTATION, Moment.GROWTH)
 # - A single node is its only machine, and with one drive, "most" and "all" are the same.
 _TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
     Kind.SINGLE: {
-        Part.FIRST_DISK: (
-            None,
-            _after(Step.PROMOTE, loss=Loss.LATER),
-            _after(Step.RESTORE_OLDER_SECRETS, Step.PROMOTE, loss=Loss.LATER),
-            None,
-        ),
+        Part.FIRST_DISK: (None, _PROMOTED, _WITH_OLD_KEY, None),
         Part.FIRST_DISK_BLOCKS: (None, _TAKEN_BACK, None, None),
         Part.STATE: (_NEEDS_BACKUP, _HEALS, _NEEDS_BACKUP, None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
@@ -95,7 +100,7 @@ _TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
         Part.LAST_DISK: (_NEW_HALF, _NEW_HALF, _NEW_HALF, None),
         Part.STATE: (_HEALS, _HEALS, _HEALS, None),
         Part.MOST_DRIVES: (None, _TAKEN_BACK, _TAKEN_BACK, None),
-        Part.ALL_IN_TURN: (None, _NEW_HALF_IN_TURN, _with_backup(_NEW_HALF_IN_TURN), None),
+        Part.ALL_IN_TURN: (None, _in_turn(_NEW_HALF), _with_backup(_in_turn(_NEW_HALF)), None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
     Kind.SIX: {
@@ -109,7 +114,7 @@ _TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
             _with_backup(_RECOVERED),
             None,
         ),
-        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _with_backup(_RECOVERED_IN_TURN), None),
+        Part.ALL_IN_TURN: (None, _in_turn(_RECOVERED), _with_backup(_in_turn(_RECOVERED)), None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
     Kind.FORMED: {
@@ -117,8 +122,8 @@ _TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
         Part.STATE: (_HEALS, _HEALS, _NEEDS_BACKUP, None),
         Part.FIRST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, None),
         Part.LAST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, None),
-        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _MOST_REINSTALLED, None),
-        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _REINSTALLED_IN_TURN, None),
+        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _TWO_REINSTALLED, None),
+        Part.ALL_IN_TURN: (None, _in_turn(_RECOVERED), _in_turn(_TWO_REINSTALLED), None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
     Kind.GROWN: {
@@ -127,8 +132,8 @@ _TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
         Part.FIRST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, _REINSTALLED),
         Part.OWN_SEED: (_after(Step.NAME_SEEDS, Step.REPLACE_VOLUMES), None, None, None),
         Part.LAST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, None),
-        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _MOST_REINSTALLED, _MOST_REINSTALLED),
-        Part.ALL_IN_TURN: (None, _RECOVERED_IN_TURN, _REINSTALLED_IN_TURN, None),
+        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _TWO_REINSTALLED, _TWO_REINSTALLED),
+        Part.ALL_IN_TURN: (None, _in_turn(_RECOVERED), _in_turn(_TWO_REINSTALLED), None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
 }

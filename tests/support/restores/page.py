@@ -10,16 +10,20 @@ _PAGE = """\
 
 Find your store, and what has gone back to an earlier state. Start the nodes with their usual commands, **the newest
 first**. Until the store is healthy again, requests may fail, but no node answers from an outdated copy while it can
-reach a newer one. A rollback of less than {seconds} seconds [may go unnoticed](../design/durability.md#rollback-detection).
+reach a newer one. A rollback of less than {seconds} seconds
+[may go unnoticed](../design/durability.md#rollback-detection).
 
 The refusal, the log or `storectl cluster status` names each step when it is due, and [the guide to
 disasters](../how-to/disaster-recovery.md) explains them. "Nothing" means that the store returns to full redundancy by
-itself. Two kinds of loss are possible:
+itself. These losses are possible:
 
 - **Later changes** are all writes and deletions after the newest snapshot of a drive. Deleted objects and removed users
   return.
-- **The objects that are listed** by `cluster recover` or `heal status` have too few shards left. They include objects
-  that were replaced since the older snapshots. Upload them again, or give them up.
+- **New objects** are those over 4 KiB that were written after the older snapshots. If they have replaced an object,
+  that does not return.
+- **Large objects** are all those over 4 KiB.
+
+`heal status` lists the lost objects. Upload them again, or give them up.
 
 {tables}
 
@@ -63,5 +67,6 @@ def _render_table(kind: Kind) -> str:
     rows = [["what went back", "to when", "what to do", "what is lost"], ["---"] * 4]
     for (part, outcome), names in moments.items():
         steps = ", ".join(step.value for step in Step if step in outcome.steps)
-        rows.append([part.value, ", ".join(names), steps or "nothing", outcome.loss.value])
+        losses = ", ".join(loss.name.lower().replace("_", " ") for loss in outcome.loss)
+        rows.append([part.value, ", ".join(names), steps or "nothing", losses or "nothing"])
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
