@@ -1,5 +1,6 @@
 """Saves the files of machines, and puts them back at the same paths."""
 
+import os
 import shutil
 import subprocess
 from collections.abc import Sequence
@@ -45,6 +46,8 @@ class Snapshot:
         for drive in machine.drives:
             recorded = read_whereabouts(drive)
             if recorded is not None and drive.is_relative_to(volume):
+                for entry in drive.iterdir():
+                    os.utime(entry)  # a ctime that differs from the mtime reveals a copy
                 record_origin(drive, drive)
                 present = observe_drive(drive, recorded.hardware)
                 write_whereabouts(drive, replace(present, path=recorded.path))
