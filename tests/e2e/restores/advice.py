@@ -34,9 +34,11 @@ class Occasion:
                 return machine
         return self.machine
 
-    def run(self, *arguments: str) -> str:
-        """Runs a command on the machine, and returns its output. Raises RefusedError."""
-        return _run(self.machine, *arguments)
+    def run(self, *arguments: str) -> None:
+        """Runs a command on the machine. Raises RefusedError."""
+        ended = self.machine.run(*arguments)
+        if ended.returncode != 0:
+            raise RefusedError(" ".join(f"{ended.stdout} {ended.stderr}".split()))
 
 
 @attrs.frozen
@@ -46,13 +48,6 @@ class Advice:
     step: Step
     pattern: str
     follow: Callable[[Occasion], object]
-
-
-def _run(machine: Machine, *arguments: str) -> str:
-    ended = machine.run(*arguments)
-    if ended.returncode != 0:
-        raise RefusedError(" ".join(f"{ended.stdout} {ended.stderr}".split()))
-    return ended.stdout
 
 
 def _name_seeds(at: Occasion) -> None:
@@ -88,16 +83,6 @@ def _restore_backup(at: Occasion, backup: Path) -> None:
 
 def _replace_volumes(at: Occasion) -> None:
     at.machine.start(STORECTL_NODE_REPLACE_VOLUMES=at.words[1])
-
-
-def _move_state(at: Occasion) -> None:
-    at.machine.moved_state = at.machine.system / "state"
-    at.machine.start()
-
-
-def _join_with_token(at: Occasion) -> None:
-    member = next(machine for machine in reversed(at.store.machines) if machine is not at.machine)
-    at.machine.start(STORECTL_JOIN_TOKEN=_run(member, "node", "token").strip())
 
 
 def _recover(at: Occasion) -> None:
@@ -138,11 +123,9 @@ def _promote(at: Occasion) -> None:
 ADVICE = (
     Advice(Step.NAME_SEEDS, r"give it all other nodes as --seed", _name_seeds),
     Advice(Step.REPLACE_VOLUMES, r"the node once with \w+_REPLACE_VOLUMES=(\w+)", _replace_volumes),
-    Advice(Step.MOVE_STATE, r"--state NEW", _move_state),
     Advice(Step.RESTORE_OLDER_SECRETS, r"restore \w+ backup from before", _restore_older_secrets),
     Advice(Step.RESTORE_SECRETS, r"storectl cluster restore", _restore_secrets),
     Advice(Step.EMPTY_NODE, r"move the contents of its drives.*VOLUMES=(\w+)", _empty_node),
-    Advice(Step.JOIN_WITH_TOKEN, r"STORECTL_JOIN_TOKEN", _join_with_token),
     Advice(Step.REPLACE_DRIVE, r"storectl drive replace", _replace_drives),
     Advice(Step.RECOVER, r"storectl cluster recover", _recover),
     Advice(Step.RETIRE_NODE, r"join, run `storectl node retire (\S+)`", _retire_node),

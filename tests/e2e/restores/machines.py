@@ -30,7 +30,6 @@ class Machine:
     names_directories: bool = False  # it runs `node start DIR...`, and not with --drives
     options: tuple[str, ...] = ()
     seeds: tuple[str, ...] = ()
-    moved_state: Path | None = None
     port: int = attrs.Factory(lambda: free_port(2))  # of S3; the next one is for peers
     process: ForkedProcess | None = None
 
@@ -40,8 +39,6 @@ class Machine:
 
     @property
     def state(self) -> Path:
-        if self.moved_state is not None:
-            return self.moved_state
         if self.names_directories:
             return self.disks[0] / "storectl-state"
         return self.system / "state"
@@ -119,9 +116,7 @@ class Machine:
         if self.names_directories:
             places = [*map(str, self.disks), "--admin-listen=127.0.0.1:0"]
         else:
-            places = [f"--drives={disk}" for disk in self.disks]
-        if self.moved_state is not None or not self.names_directories:
-            places.append(f"--state={self.state}")
+            places = [*(f"--drives={disk}" for disk in self.disks), f"--state={self.state}"]
         seeds = [f"--seed={seed}" for seed in self.seeds]
         return ["node", "start", *places, f"--listen=127.0.0.1:{self.port}", *seeds, *self.options]
 

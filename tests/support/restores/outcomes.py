@@ -14,10 +14,10 @@ class Step(Enum):
     RESTORE_SECRETS = "`cluster restore` with the newest backup"
     RESTORE_OLDER_SECRETS = "`cluster restore` with the backup from before the rotation"
     RECOVER = "`cluster recover`"
-    EMPTY_NODE = "move the node's files away, and start once with `STORECTL_NODE_REPLACE_VOLUMES`"
-    REPLACE_VOLUMES = "start once with `STORECTL_NODE_REPLACE_VOLUMES`"
-    MOVE_STATE = "start with a new `--state`"
-    JOIN_WITH_TOKEN = "join with a token"
+    EMPTY_NODE = (
+        "move the node's files away, and start once with `STORECTL_NODE_REPLACE_VOLUMES=mounted`"
+    )
+    REPLACE_VOLUMES = "start once with `STORECTL_NODE_REPLACE_VOLUMES=mounted`"
     REPLACE_DRIVE = "`drive replace`"
     RETIRE_NODE = "`node retire`"
     REMOVE_NODE = "`node remove`"

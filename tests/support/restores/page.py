@@ -10,8 +10,8 @@ _PAGE = """\
 
 Find your store, and what has gone back to an earlier state. Start the nodes with their usual commands, **the newest
 first**. Until the store is healthy again, requests may fail, but no node answers from an outdated copy while it can
-reach a newer one. A rollback of less than {seconds} seconds
-[may go unnoticed](../design/durability.md#rollback-detection).
+reach a newer one. A rollback of less than {seconds} seconds [may go
+unnoticed](../design/durability.md#rollback-detection).
 
 The refusal, the log or `storectl cluster status` names each step when it is due, and [the guide to
 disasters](../how-to/disaster-recovery.md) explains them. "Nothing" means that the store returns to full redundancy by
@@ -34,8 +34,8 @@ snapshot, objects of all sizes were written, replaced and deleted, and a user wa
 master key and the certificate authority. All nodes are killed before the restore. The test then does only what the
 messages say, while a client that never retries checks the answers of every node.
 
-A disk or a state directory is restored from a copy of its files. A machine is restored as from a snapshot of its
-blocks, which a node cannot tell from the original files. An empty machine has also lost its home directory.
+Unless the row says otherwise, a disk or a state directory is restored from a copy of its files, and a machine as from a
+snapshot of its blocks, which a node cannot tell from the original files. An empty machine has no home directory either.
 """
 
 _DESCRIPTIONS = {
@@ -66,7 +66,7 @@ def _render_table(kind: Kind) -> str:
             moments.setdefault((cell.part, outcome), []).append(cell.moment.value)
     rows = [["what went back", "to when", "what to do", "what is lost"], ["---"] * 4]
     for (part, outcome), names in moments.items():
-        steps = ", ".join(step.value for step in Step if step in outcome.steps)
+        steps = "; ".join(step.value for step in Step if step in outcome.steps)
         losses = ", ".join(loss.name.lower().replace("_", " ") for loss in outcome.loss)
         rows.append([part.value, ", ".join(names), steps or "nothing", losses or "nothing"])
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
