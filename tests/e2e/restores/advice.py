@@ -30,7 +30,7 @@ class Occasion:
     def subject(self) -> Machine:
         """The machine that the message suspects of a restore, or else the one that has given it."""
         for machine in self.store.machines:
-            if f"node {machine.name} may have been restored" in self.words.string:
+            if f"Unless node {machine.name} is waiting to join" in self.words.string:
                 return machine
         return self.machine
 
@@ -57,6 +57,9 @@ def _name_seeds(at: Occasion) -> None:
 
 def _empty_node(at: Occasion) -> None:
     machine = at.subject
+    others = [other.ask_status() for other in at.store.machines if other is not machine]
+    if not any(status is not None and status.has_quorum for status in others):
+        raise RefusedError("the advice applies only if the other nodes have a quorum")
     machine.kill()
     for directory in (machine.state, *machine.disks):
         erase(directory)

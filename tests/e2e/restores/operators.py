@@ -84,8 +84,9 @@ class Operator:
             time.sleep(_POLL_SECONDS)
 
     def _find_advice(self, reports: list[Report]) -> Iterator[tuple[Advice, Occasion]]:
+        """Yields advice in the order in which to try it. The last machine is the newest if most have gone back."""
         for advice in ADVICE:
-            for report in reports:
+            for report in reversed(reports):
                 for message in report.messages:
                     if words := re.search(advice.pattern, message):
                         given_up = self._witness.given_up
