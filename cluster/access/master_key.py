@@ -173,8 +173,10 @@ class MasterKeyKeeper:
         return SealedError(
             f"{problem}. Without the cluster's master key, access keys cannot be verified and encrypted objects "
             "cannot be read. Is there another state directory? Specify it with --state. Is there a backup? "
-            f"storectl cluster restore FILE --state {state}. Otherwise, give up the secrets of all access keys "
-            f"and all objects encrypted with SSE-S3 or SSE-KMS: storectl cluster replace-key --state {state}"
+            f"storectl cluster restore FILE --state {state}. If the drives were restored from before a rotation, move "
+            "that directory away, and restore the backup from before that rotation into an empty state directory. "
+            "Otherwise, give up the secrets of all access keys and all objects encrypted with SSE-S3 or SSE-KMS: "
+            f"storectl cluster replace-key --state {state}"
         )
 
     async def renew_shares(self) -> bool:

@@ -21,10 +21,12 @@ from cluster.topology.changes.forced_recovery import ForcedRecovery, Survivors, 
 async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, DriveStatus]]:
     """Asks all drives for their status, and returns the plan of the recovery with those statuses. Changes nothing.
 
-    Raises ConfigError on a node that was excluded, and what `plan_recovery` raises.
+    Raises ConfigError on a node that was excluded or may be outdated, and what `plan_recovery` raises.
     """
     if core.excluded.is_set():
         raise ConfigError(EXCLUDED)
+    if core.later_history:
+        raise ConfigError(core.later_history)
     layout = core.layout
     drives = [core.layout_drives.drive(ref) for ref in layout.all_drives()]
     statuses = {status.drive: status for status in await ask_statuses(drives)}

@@ -107,6 +107,9 @@ class Core(Coordinator):
         )
         # What only this node knows of, and the status of every node shows, by subject. A text may be empty.
         self.local_warnings: dict[str, str] = {}
+        self.later_history = (
+            ""  # why this node may be outdated; see cluster.node.join.later_history
+        )
         self.stop_gate = StopGate(
             self.store.context,
             self.peers,

@@ -230,7 +230,7 @@ class Node:
         if self.member is not None and self.core.describe_lost_quorum():
             doubt = describe_doubt(self.layout, self.core.me, self.member.identity.authority)
             has_wrong_peer = any(peer.has_wrong_certificate for peer in self.core.peers.known())
-            return doubt or (CERTIFICATE_DOUBT if has_wrong_peer else "")
+            return self.core.later_history or doubt or (CERTIFICATE_DOUBT if has_wrong_peer else "")
         return self.waits.reason if self._has_retired_key else ""
 
     def describe_unchecked_key(self) -> str:

@@ -33,7 +33,6 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
     }
     if member is not None:
         services |= {
-            "joining": member.serve_joining,
             "key shares": partial(member.with_each_identity, node.keep_key_shares),
             "own entry": partial(
                 member.with_each_identity, partial(member.keep_entry, recorded, node.plan)

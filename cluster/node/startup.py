@@ -277,9 +277,11 @@ async def _meet_peers(start: _Start, node: Node, nursery: trio.Nursery) -> None:
     Clients go to other nodes meanwhile, which is better than a 503 from this one.
     """
     core = node.core
-    await core.wait_quorum(_PEERS_SECONDS)
     if node.member is None:
         return
+    # Peers that start at the same time may have to learn from this node that they are outdated.
+    nursery.start_soon(keep_all_running, {"joining": node.member.serve_joining}, start.runtime.emit)
+    await core.wait_quorum(_PEERS_SECONDS)
     later_history = LaterHistory(core, node.slots, node.member, start.options)
     if not start.plan.forming:
         await run_together(

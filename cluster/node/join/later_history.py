@@ -67,6 +67,14 @@ def describe_later_history(
     return ""
 
 
+def _describe_suspicion(event: str) -> str:
+    """Returns the warning of a node that cannot confirm what it was shown, because it has no quorum."""
+    return (
+        f"this node may have been restored from a copy that was made before {event}, so it forces no recovery until "
+        f"it is restarted without the newer nodes. {_WAY_OUT}"
+    )
+
+
 class LaterHistory:
     """The search of one member for a later history of its store. Both coroutines raise ConfigError if they find one."""
 
@@ -146,11 +154,13 @@ class LaterHistory:
             authority = self._member.identity.authority
             return describe_later_history(own, core.me, authority, callers, self._layouts)
 
-        if describe(core.layout):
+        if event := describe(core.layout):
             try:
                 self._missed_event = describe(await self._read_current_layout())
             except ClusterError:
+                core.later_history = _describe_suspicion(event)
                 return
+        core.later_history = ""
         for node in callers:
             del core.copies.strangers[node]
         self._layouts = []

@@ -9,8 +9,10 @@ import attrs
 
 from tests.e2e.restores.machines import Machine
 from tests.e2e.restores.snapshots import erase
-from tests.e2e.restores.stores import Store
+from tests.e2e.restores.stores import Store, wait_until_ready
+from tests.e2e.restores.witness import Witness
 from tests.support.restores.outcomes import Step
+from tests.support.waiting import block_until
 
 
 class RefusedError(Exception):
@@ -24,7 +26,7 @@ class Occasion:
     store: Store
     machine: Machine  # that has given it
     words: re.Match[str]
-    given_up: set[str]  # gets the keys that the operator deletes
+    witness: Witness  # is told what the operator gives up
 
     @property
     def subject(self) -> Machine:
@@ -66,17 +68,41 @@ def _empty_node(at: Occasion) -> None:
     machine.start(STORECTL_NODE_REPLACE_VOLUMES=at.words[1])
 
 
+def _give_up_newer_nodes(at: Occasion) -> None:
+    """Returns the store to the time of the restored machines. The last machine is not among them."""
+    first, *_, last = at.store.machines
+    if last.ask_status().has_quorum:
+        raise RefusedError("the advice applies only if the newer nodes have no quorum")
+    at.store.kill()
+    at.witness.has_returned = True
+    restored = [machine for machine in at.store.machines[:-1] if machine.has_drives]
+    newer = [machine for machine in at.store.machines if machine not in restored]
+    for machine in restored:
+        machine.start()
+    for machine in restored:
+        wait_until_ready(machine)
+    for machine in newer:
+        for directory in (machine.state, *machine.disks):
+            erase(directory)
+        machine.start(STORECTL_NODE_REPLACE_VOLUMES="mounted")
+        wait_until_ready(machine)
+    if first.ask_status().code == "1+0":  # the growth was among the later changes
+        block_until(lambda: first.run("layout", "code", "2+1", "--yes").returncode == 0)
+
+
 def _restore_secrets(at: Occasion) -> None:
-    _restore_backup(at, at.store.backup)
+    _restore_backup(
+        at, at.store.backup, must_be_empty="newest backup into an empty" in at.words.string
+    )
 
 
 def _restore_older_secrets(at: Occasion) -> None:
-    _restore_backup(at, at.store.older_backup)
+    _restore_backup(at, at.store.older_backup, must_be_empty=True)
 
 
-def _restore_backup(at: Occasion, backup: Path) -> None:
+def _restore_backup(at: Occasion, backup: Path, *, must_be_empty: bool) -> None:
     at.machine.kill()
-    if "empty state directory" in at.words.string:
+    if must_be_empty:
         erase(at.machine.state)
     try:
         at.run("cluster", "restore", str(backup))
@@ -109,7 +135,7 @@ def _give_up_objects(at: Occasion) -> None:
     if not report["lost"]:
         raise RefusedError("`heal status` lists no object")
     for lost in report["lost"]:
-        at.given_up.add(lost["key"])
+        at.witness.given_up.add(lost["key"])
         version = f"--version-id={lost['version_id']}"
         at.run("heal", "give-up", lost["bucket"], lost["key"], version, "--yes")
 
@@ -126,9 +152,10 @@ def _promote(at: Occasion) -> None:
 ADVICE = (
     Advice(Step.NAME_SEEDS, r"give it all other nodes as --seed", _name_seeds),
     Advice(Step.REPLACE_VOLUMES, r"the node once with \w+_REPLACE_VOLUMES=(\w+)", _replace_volumes),
-    Advice(Step.RESTORE_OLDER_SECRETS, r"restore \w+ backup from before", _restore_older_secrets),
+    Advice(Step.RESTORE_OLDER_SECRETS, r"restore the backup from before", _restore_older_secrets),
     Advice(Step.RESTORE_SECRETS, r"storectl cluster restore", _restore_secrets),
     Advice(Step.EMPTY_NODE, r"move the contents of its drives.*VOLUMES=(\w+)", _empty_node),
+    Advice(Step.RETURN, r"stop the newer nodes, start the restored ones", _give_up_newer_nodes),
     Advice(Step.REPLACE_DRIVE, r"storectl drive replace", _replace_drives),
     Advice(Step.RECOVER, r"storectl cluster recover", _recover),
     Advice(Step.RETIRE_NODE, r"join, run `storectl node retire (\S+)`", _retire_node),

@@ -50,6 +50,10 @@ class Machine:
         return self.disks
 
     @property
+    def has_drives(self) -> bool:
+        return any((drive / "format.json").exists() for drive in self.drives)
+
+    @property
     def volumes(self) -> list[Path]:
         """The directories that together hold all its files."""
         return [self.system, *(disk for disk in self.disks if self.system not in disk.parents)]

@@ -84,13 +84,12 @@ class Operator:
             time.sleep(_POLL_SECONDS)
 
     def _find_advice(self, reports: list[Report]) -> Iterator[tuple[Advice, Occasion]]:
-        """Yields advice in the order in which to try it. The last machine is the newest if most have gone back."""
+        """Yields advice in the order in which to try it."""
         for advice in ADVICE:
-            for report in reversed(reports):
+            for report in reports:
                 for message in report.messages:
                     if words := re.search(advice.pattern, message):
-                        given_up = self._witness.given_up
-                        yield advice, Occasion(self._store, report.machine, words, given_up)
+                        yield advice, Occasion(self._store, report.machine, words, self._witness)
 
     def _measure_calm(self, reports: list[Report]) -> float:
         """Returns for how long nothing has changed. A node that has said nothing yet is still starting."""

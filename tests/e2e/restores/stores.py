@@ -109,18 +109,18 @@ def _grow(store: Store) -> Contents:
     """Follows "Turn a single node into a cluster", and changes the code to 2+1."""
     first, *others = store.machines
     first.start()
-    _wait_until_ready(first)
+    wait_until_ready(first)
     contents = fill(first)
     first.stop()
     _add_peer_options(store)
     first.start()
-    _wait_until_ready(first)
+    wait_until_ready(first)
     store.snapshot(Moment.GROWTH).take([first])
     store.history[Moment.GROWTH] = contents
     for machine in others:
         machine.start()
     for machine in others:
-        _wait_until_ready(machine)
+        wait_until_ready(machine)
     block_until(lambda: first.run("layout", "code", "2+1", "--yes").returncode == 0)
     _wait_until_healthy(store)
     return change(first, contents)
@@ -156,7 +156,7 @@ def _add_peer_options(store: Store) -> None:
         machine.seeds = tuple(peer.peer_address for peer in store.machines)
 
 
-def _wait_until_ready(machine: Machine) -> None:
+def wait_until_ready(machine: Machine) -> None:
     def is_ready() -> bool:
         status = machine.ask_status()
         return status is not None and status.ready

@@ -50,7 +50,7 @@ def store(built_store, cell, tmp_path):
 @pytest.mark.parametrize("cell", OUTCOMES, ids=lambda cell: cell.name)
 def test_restore(store, cell):
     rollback = roll_back(store, cell)
-    witness = Witness(store, store.history[rollback.newest])
+    witness = Witness(store, store.history[rollback.newest], store.history.get(cell.moment))
     operator = Operator(store, witness, OUTCOMES[cell].steps)
     start_others(store, rollback.machines)
 
@@ -62,7 +62,7 @@ def test_restore(store, cell):
         if not witness.wrong:
             witness.check_everything()
         assert not witness.wrong, "\n".join(sorted(witness.wrong))
-        loss = classify_loss(store, cell.moment, rollback.newest, witness.given_up)
+        loss = classify_loss(store, cell.moment, rollback.newest, witness)
         assert Outcome(frozenset(operator.steps), loss) == OUTCOMES[cell]
     except (AssertionError, StuckError, UnansweredError) as error:
         error.add_note("\n".join(["The operator's steps:", *operator.diary]))
@@ -78,8 +78,11 @@ def start_others(store, outdated):
         block_until(machine.ask_status, describe=machine.log.read_text)
 
 
-def classify_loss(store, oldest, newest, given_up):
+def classify_loss(store, oldest, newest, witness):
     """Returns the loss in the terms of the page. The objects that were given up must be exactly those of one term."""
+    given_up = witness.given_up
+    if witness.has_returned and not given_up:
+        return Loss.CHANGES_AFTER_THE_OLDEST_SNAPSHOT
     loss = Loss.NOTHING if newest is Moment.PRESENT else Loss.LATER_CHANGES
     if not given_up:
         return loss

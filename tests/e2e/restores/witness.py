@@ -24,22 +24,29 @@ class UnansweredError(Exception):
 
 
 class Witness:
-    """Compares the answers of all nodes with `expected`.
+    """Compares the answers of all nodes with the `newest` contents.
 
     Attributes:
         wrong: The wrong answers so far.
         given_up: The keys that the operator has deleted because they were listed as lost.
+        has_returned: Whether the operator has given up the newer copies, so that `restored` is expected.
     """
 
-    def __init__(self, store: Store, expected: Contents) -> None:
+    def __init__(self, store: Store, newest: Contents, restored: Contents | None) -> None:
         self.wrong: set[str] = set()
         self.given_up: set[str] = set()
         self._machines = store.machines
-        self._expected = expected
+        self.has_returned = False
+        self._newest = newest
+        self._restored = restored
         self._keys = {key for past in store.history.values() for key in past.objects}
         self._users = {user for past in store.history.values() for user in past.users.items()}
         self._acknowledged: dict[str, bytes] = {}
         self._numbers = itertools.count()
+
+    @property
+    def _expected(self) -> Contents:
+        return self._restored if self.has_returned else self._newest
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[None]:
@@ -77,13 +84,15 @@ class Witness:
                 return
 
     def _list_probes(self, machine: Machine) -> list[Callable[[], None]]:
-        objects = self._expected.objects
         return [
             partial(self._list, machine),
-            *(partial(self._read, machine, key, objects.get(key)) for key in self._keys),
+            *(partial(self._read_old, machine, key) for key in self._keys),
             *(partial(self._sign_in, machine, name, keys) for name, keys in self._users),
             *(partial(self._write, machine, size) for size in SIZES),
         ]
+
+    def _read_old(self, machine: Machine, key: str) -> None:
+        self._read(machine, key, self._expected.objects.get(key))
 
     def _read(self, machine: Machine, key: str, expected: bytes | None) -> None:
         status, body = _ask(machine, ROOT_KEYS, "GET", f"{BUCKET}/{key}")

@@ -14,6 +14,7 @@ class Step(Enum):
     RESTORE_SECRETS = "`cluster restore` with the newest backup"
     RESTORE_OLDER_SECRETS = "`cluster restore` with the backup from before the rotation"
     RECOVER = "`cluster recover`"
+    RETURN = "stop the newer node, start the restored ones, and replace the newer one"
     EMPTY_NODE = (
         "move the node's files away, and start once with `STORECTL_NODE_REPLACE_VOLUMES=mounted`"
     )
@@ -31,6 +32,7 @@ class Loss(Flag):
 
     NOTHING = 0
     LATER_CHANGES = auto()
+    CHANGES_AFTER_THE_OLDEST_SNAPSHOT = auto()
     NEW_OBJECTS = auto()
     LARGE_OBJECTS = auto()
 
@@ -75,9 +77,7 @@ _NEW_DRIVES = _after(*_FORCED, Step.REPLACE_DRIVE, Step.GIVE_UP, loss=Loss.LARGE
 _NEW_MEMBERS = _after(
     *_FORCED, Step.RETIRE_NODE, Step.REMOVE_NODE, Step.GIVE_UP, loss=Loss.LARGE_OBJECTS
 )
-_TWO_REINSTALLED = _after(
-    *_FORCED, Step.EMPTY_NODE, Step.REMOVE_NODE, Step.GIVE_UP, loss=Loss.LARGE_OBJECTS
-)
+_RETURNED = _after(Step.RETURN, loss=Loss.CHANGES_AFTER_THE_OLDEST_SNAPSHOT)
 
 _COLUMNS = (Moment.EMPTY, Moment.MINUTE, Moment.ROTATION, Moment.GROWTH)
 
@@ -122,8 +122,8 @@ _TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
         Part.STATE: (_HEALS, _HEALS, _NEEDS_BACKUP, None),
         Part.FIRST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, None),
         Part.LAST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, None),
-        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _TWO_REINSTALLED, None),
-        Part.ALL_IN_TURN: (None, _in_turn(_RECOVERED), _in_turn(_TWO_REINSTALLED), None),
+        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _RETURNED, None),
+        Part.ALL_IN_TURN: (None, _in_turn(_RECOVERED), _RETURNED, None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
     Kind.GROWN: {
@@ -132,8 +132,8 @@ _TABLES: dict[Kind, dict[Part, tuple[Outcome | None, ...]]] = {
         Part.FIRST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, _REINSTALLED),
         Part.OWN_SEED: (_after(Step.NAME_SEEDS, Step.REPLACE_VOLUMES), None, None, None),
         Part.LAST_MACHINE: (_NEW_MEMBER, _HEALS, _REINSTALLED, None),
-        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _TWO_REINSTALLED, _TWO_REINSTALLED),
-        Part.ALL_IN_TURN: (None, _in_turn(_RECOVERED), _in_turn(_TWO_REINSTALLED), None),
+        Part.MOST_MACHINES: (_NEW_MEMBERS, _RECOVERED, _RETURNED, _RETURNED),
+        Part.ALL_IN_TURN: (None, _in_turn(_RECOVERED), _RETURNED, None),
         Part.ALL_AT_ONCE: (None, _RESTORED, None, None),
     },
 }

@@ -19,6 +19,7 @@ itself. These losses are possible:
 
 - **Later changes** are all writes and deletions after the newest snapshot of a drive. Deleted objects and removed users
   return.
+- **Changes after the oldest snapshot** are lost in the same way if the newer node has to be given up.
 - **New objects** are those over 4 KiB that were written after the older snapshots. If they have replaced an object,
   that does not return.
 - **Large objects** are all those over 4 KiB.
