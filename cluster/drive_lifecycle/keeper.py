@@ -30,7 +30,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
-from cluster.base.ids import DriveId
+from cluster.base.ids import SYSTEM_BUCKET, DriveId, RowKey
 from cluster.base.runtime import Runtime, lacks_thread_or_memory
 from cluster.base.supervision import TaskFailed
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
@@ -480,6 +480,8 @@ class SlotKeeper:
         self._attempt_requested = trio.Event()
         self._slot = replace(self._slot, state=drive.state, reason=drive.reason)
         if drive.storage.rollback:
+            # This invalidates all cached records, which may have come from this drive.
+            self._owner.settings.on_write(RowKey(SYSTEM_BUCKET))
             await self._set_mark(FaultKind.ROLLBACK, drive.storage.rollback)
         elif drive.state in {DriveState.HUNG, DriveState.FAULTY}:
             is_hung = drive.state is DriveState.HUNG

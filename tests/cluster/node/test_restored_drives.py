@@ -6,6 +6,7 @@ import pytest
 
 from cluster.admin.forced_recovery import force_recovery, prepare_recovery
 from cluster.admin.replacement import plan_replacement, start_replacement
+from cluster.base.errors import NotFoundError
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.drive import DriveState
 from cluster.engine.local.notes import WATERMARKS_NOTE
@@ -34,12 +35,13 @@ async def wait_for_states(node, *states):
 
 @pytest.fixture
 async def restored(tmp_path):
-    """A stopped mirror whose first disk lacks the document "later"."""
+    """A stopped mirror whose first disk lacks the document and the bucket "later"."""
     async with start(tmp_path):
         pass
     shutil.copytree(tmp_path / "disk1", tmp_path / "backup")
     async with start(tmp_path) as node:
         await node.registers.write_document(b"later", b"content")
+        await node.store.create_bucket("later", "root", b"")
     shutil.rmtree(tmp_path / "disk1")
     (tmp_path / "backup").rename(tmp_path / "disk1")
     return tmp_path
@@ -67,9 +69,12 @@ async def test_a_disk_that_is_mounted_late_reveals_a_copy_that_has_caught_up_in_
             pass
     async with start(restored) as node:
         await wait_for_states(node, ACTIVE, MISSING)
+        with pytest.raises(NotFoundError):  # the node cannot know better yet, and caches that
+            await node.store.get_bucket("later")
         (restored / "away").rename(restored / "disk2")
         await wait_for_states(node, FAULTY, ACTIVE)
         assert "other commits since" in node.drives[0].reason
+        await node.store.get_bucket("later")
 
 
 async def test_a_disk_that_a_forced_recovery_has_given_up_is_no_witness(restored):
