@@ -1,6 +1,7 @@
 """Real nodes in one process: the drives of a mirror reveal that one of them was restored with the state directory."""
 
 import shutil
+from random import Random
 
 import pytest
 
@@ -14,6 +15,7 @@ from cluster.node.startup import open_node
 from cluster.state.config import Config
 from cluster.state.directory import NodeRecord, StateDirectory
 from tests.support.node.shifted_clock import ShiftedRuntime
+from tests.support.sim.content import put_request
 from tests.support.waiting import until
 
 ACTIVE, FAULTY, MISSING = DriveState.ACTIVE, DriveState.FAULTY, DriveState.MISSING
@@ -33,15 +35,24 @@ async def wait_for_states(node, *states):
     await until(lambda: tuple(drive.state for drive in node.drives) == states)
 
 
+async def is_key_visible(node):
+    try:
+        await node.store.get(await node.store.get_bucket("bucket"), b"key")
+    except NotFoundError:
+        return False
+    return True
+
+
 @pytest.fixture
 async def restored(tmp_path):
-    """A stopped mirror whose first disk lacks the document and the bucket "later"."""
-    async with start(tmp_path):
-        pass
+    """A stopped mirror whose first disk lacks the document "later", and the deletion of a key."""
+    async with start(tmp_path) as node:
+        bucket = await node.store.create_bucket("bucket", "root", b"")
+        await node.store.put(bucket, b"key", put_request((1, 100), Random(1)))
     shutil.copytree(tmp_path / "disk1", tmp_path / "backup")
     async with start(tmp_path) as node:
         await node.registers.write_document(b"later", b"content")
-        await node.store.create_bucket("later", "root", b"")
+        await node.store.delete(bucket, b"key")
     shutil.rmtree(tmp_path / "disk1")
     (tmp_path / "backup").rename(tmp_path / "disk1")
     return tmp_path
@@ -69,12 +80,11 @@ async def test_a_disk_that_is_mounted_late_reveals_a_copy_that_has_caught_up_in_
             pass
     async with start(restored) as node:
         await wait_for_states(node, ACTIVE, MISSING)
-        with pytest.raises(NotFoundError):  # the node cannot know better yet, and caches that
-            await node.store.get_bucket("later")
+        assert await is_key_visible(node)  # the node cannot know better yet, and caches that
         (restored / "away").rename(restored / "disk2")
         await wait_for_states(node, FAULTY, ACTIVE)
         assert "other commits since" in node.drives[0].reason
-        await node.store.get_bucket("later")
+        assert not await is_key_visible(node)
 
 
 async def test_a_disk_that_a_forced_recovery_has_given_up_is_no_witness(restored):
