@@ -26,7 +26,7 @@ def cluster_with_unused_nodes(root, joining=2):
     Its layout does not change by itself, because a store without parity uses new drives only when it is told to.
     """
     port = free_port()
-    arguments = (f"--peer-listen=127.0.0.1:{port}", "--erasure=1+0")
+    arguments = (f"--peer-listen=127.0.0.1:{port}", "--erasure=1+0", "--bootstrap=1")
     with running_node(root / "node0", drives=1, arguments=arguments) as first:
         cluster = ClusterOfProcesses([first], [port])
         try:

@@ -175,7 +175,7 @@ def test_other_nodes_know_of_the_disk_and_no_empty_store_takes_the_place_of_a_me
             "--seed",
             address,
         )
-        with running_in(first, start, environment) as node:
+        with running_in(first, (*start, "--bootstrap", "1"), environment) as node:
             token = {"STORECTL_JOIN_TOKEN": run(node, "node", "token").strip()}
             with running_in(second / "b", join, environment | token):
                 block_until(lambda: run(node, "drive", "list").count("storectl-drive") == 3)

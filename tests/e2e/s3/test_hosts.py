@@ -82,7 +82,7 @@ def test_root_starts_the_store_of_another_user_only_when_told_to(tmp_path):
 @needs_ipv6
 def test_clients_and_peers_connect_over_ipv4_and_ipv6(tmp_path):
     port = free_port()
-    first_options = (f"--peer-listen=:{port}", f"--peer-address=[::1]:{port}")
+    first_options = (f"--peer-listen=:{port}", f"--peer-address=[::1]:{port}", "--bootstrap=1")
     with new_node(tmp_path / "first", *first_options, host="") as first:
         first.start()
         s3_port = first.endpoint.rpartition(":")[2]

@@ -75,7 +75,9 @@ def make_sample_store(root: Path) -> list[Path]:
     for directory in *drives, root / INDEXES:
         directory.mkdir()
     peer_port = free_port()
-    node = sample_node(root, "--erasure=3+1", f"--peer-listen=127.0.0.1:{peer_port}")
+    node = sample_node(
+        root, "--erasure=3+1", f"--peer-listen=127.0.0.1:{peer_port}", "--bootstrap=1"
+    )
     node.start()
     try:
         _revoke_a_node(ClusterOfProcesses([node], [peer_port]))
