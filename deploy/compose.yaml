@@ -7,7 +7,7 @@
 #   docker compose -f deploy/compose.yaml exec node1 cat /state/root-credentials.json
 #
 # The nodes serve S3 at http://127.0.0.1:9001 to 9003. This file is for experiments on one machine. For three machines,
-# run one of these nodes on each, with its disks as volumes. See docs/how-to/systemd-and-containers.md.
+# run one of these nodes on each, with its disks as volumes. See docs/how-to/install.md.
 
 x-node: &node
   image: storectl

@@ -1,4 +1,4 @@
-"""A real MinIO and a node with the extension get the same odd requests. docs/reference/minio.md has the differences."""
+"""A real MinIO and a node with the extension get the same odd requests. See docs/reference/minio.md."""
 
 import pytest
 

@@ -232,7 +232,7 @@ def run_mc(home, command, **aliases):
 
 
 def test_after_a_day_on_minio_a_client_copies_its_objects_and_nothing_is_undone(tmp_path):
-    """Follows "Go back to MinIO" in docs/how-to/import-a-minio-volume.md."""
+    """Follows "Go back to MinIO" in docs/how-to/replace-minio-in-a-container.md."""
     server = ImportingServer([tmp_path / "data"])
     with minio_on(tmp_path) as (minio, s3):
         fill_store(minio, s3)

@@ -1,4 +1,4 @@
-"""Runs the nginx configuration of docs/how-to/reverse-proxy.md in front of a real node."""
+"""Runs the nginx configuration of docs/how-to/https.md in front of a real node."""
 
 import pytest
 

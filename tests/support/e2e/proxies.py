@@ -1,4 +1,4 @@
-"""Runs reverse proxies in front of a real node, as docs/how-to/reverse-proxy.md configures them."""
+"""Runs reverse proxies in front of a real node, as docs/how-to/https.md configures them."""
 
 import http.client
 import json
@@ -18,7 +18,7 @@ from tests.support.checkout import ROOT
 from tests.support.e2e.node import READY_SECONDS, running_node
 from tests.support.programs import require
 
-GUIDE = ROOT / "docs/how-to/reverse-proxy.md"
+GUIDE = ROOT / "docs/how-to/https.md"
 CLIENT = "127.0.0.9"  # not a trusted address
 FORGED = {
     "X-Forwarded-For": "10.0.0.1", "X-Forwarded-Proto": "https", "X-Forwarded-Host": "evil.example",
@@ -128,7 +128,8 @@ def check_policies(s3, url, node, directory):
 def check_proxy(command, directory):
     make_files(directory)
     config = directory / "storectl.toml"
-    config.write_text(examples("toml", directory)[0] + "[log]\nrequests = 'all'\n")
+    _, trusted_proxies = examples("toml", directory)
+    config.write_text(trusted_proxies + "[log]\nrequests = 'all'\n")
     with running_node(directory, drives=1, arguments=("--config", str(config))) as node:
         with running_proxy(command, directory, urlsplit(node.endpoint).netloc) as url:
             s3 = botocore.session.get_session().create_client(
