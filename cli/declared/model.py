@@ -1,4 +1,4 @@
-"""The contents of a declaration file. docs/how-to/declare-buckets-and-users.md describes each field.
+"""The contents of a declaration file. docs/how-to/declare-buckets-and-users.md describes its form.
 
 A field that the file omits is UNSET, and is left as it is in the store. A field that is null is removed.
 """

@@ -1,4 +1,4 @@
-"""What the consumers of the change feed get. docs/extending.md describes the guarantees."""
+"""What the consumers of the change feed get. docs/internals/events-and-extensions.md describes the guarantees."""
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import TypeAlias

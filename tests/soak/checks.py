@@ -135,7 +135,7 @@ class FinalChecks:
             return usage.versions == len(sizes) and 0 <= overhead <= usage.bytes / 1000
 
         def miscounted():
-            # After a crash, some versions of a key that has many may count twice (docs/design/quotas.md).
+            # After a crash, some versions of a key that has many may count twice (docs/internals/quotas.md).
             usages = send_request(self._stores.state, ListBucketUsage())
             return [one for one in usages if one.bucket != VERSIONS_BUCKET and not is_right(one)]
 

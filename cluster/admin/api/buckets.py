@@ -10,7 +10,7 @@ _Limit = Annotated[int, msgspec.Meta(ge=0, lt=10**18, description="0 means no li
 
 
 class QuotaUsage(AdminResponse, frozen=True, kw_only=True):
-    """A quota, and the usage that counts towards it (docs/design/quotas.md). A limit is null if there is none.
+    """A quota, and the usage that counts towards it (docs/internals/quotas.md). A limit is null if there is none.
 
     The usage is null while some of the objects have no read quorum.
     """

@@ -1,6 +1,6 @@
 """Messages about what is happening in the cluster: requests, admin operations, log events, and active clients.
 
-The records of requests and of admin operations are also the lines of the audit log (docs/reference/audit-log.md).
+The records of requests and of admin operations are also the lines of the audit log (docs/how-to/audit-log.md).
 """
 
 from datetime import datetime

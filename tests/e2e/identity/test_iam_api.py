@@ -257,7 +257,7 @@ def test_calls_and_assumed_roles_are_counted_and_audited_without_secrets(node, i
 
 
 def test_the_reference_lists_each_action_with_the_admin_actions_that_it_needs():
-    text = (ROOT / "docs" / "reference" / "iam.md").read_text()
+    text = (ROOT / "docs" / "how-to" / "iam-api.md").read_text()
     documented = {
         action: set(re.findall(r"admin:\w+", needs))
         for actions, needs in re.findall(r"^\| ([\w, ]+) \| (`admin:.*?) \|", text, re.MULTILINE)

@@ -54,13 +54,14 @@ class ConfiguredPlace(Place):
 
 
 def test_the_guides(tmp_path):
-    settings = blocks_of("websites", "toml") + blocks_of("access-logs", "toml")
+    *_, access_log_settings = blocks_of("audit-log", "toml")
+    settings = [*blocks_of("websites", "toml"), access_log_settings]
     (tmp_path / "node.toml").write_text("".join(settings))
     for name in "index.html", "404.html", "guide/index.html":
         (tmp_path / "public" / name).parent.mkdir(exist_ok=True)
         (tmp_path / "public" / name).write_text(name)
     publish, *redirects, stop_website = blocks_of("websites", "sh")
-    enable, partition, read, disable = blocks_of("access-logs", "sh")
+    _, enable, partition, read, disable = blocks_of("audit-log", "sh")
     with running_cluster(tmp_path, workers=2, place_of=lambda _: ConfiguredPlace()) as cluster:
         first, second, third = cluster.nodes
 

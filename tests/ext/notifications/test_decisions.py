@@ -63,7 +63,7 @@ def test_other_destinations_are_not_implemented():
 
 
 def test_every_event_is_documented():
-    reference = (ROOT / "docs/reference/notifications.md").read_text()
+    reference = (ROOT / "docs/how-to/notifications.md").read_text()
     for event in EVENT_PATTERNS:
         assert event.endswith("*") or f":{event.rpartition(':')[2]}`" in reference
 

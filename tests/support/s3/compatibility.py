@@ -47,14 +47,14 @@ NOTES = {
     "PutBucketAcl": "grants to accounts, and to the groups AllUsers and AuthenticatedUsers",
     "PutBucketEncryption": "AES256, and aws:kms with named keys of the cluster; SSE-C can be blocked",
     "PutBucketLifecycleConfiguration": "the storage class of a transition must be [a tier](how-to/cold-tier.md)",
-    "PutBucketLogging": "see [the guide](how-to/access-logs.md); no target grants",
+    "PutBucketLogging": "see [the guide](how-to/audit-log.md#log-the-requests-to-a-bucket); no target grants",
     "PutBucketNotificationConfiguration": (
-        "[targets](reference/notifications.md) take the place of queues; no topics, "
+        "[targets](how-to/notifications.md) take the place of queues; no topics, "
         "functions or EventBridge"
     ),
     "PutBucketPolicy": "condition keys for access points, VPCs, organizations and bucket tags are refused",
     "PutBucketReplication": (
-        "to a remote that an administrator has named; see [the reference](reference/replication.md)"
+        "to a remote that an administrator has named; see [the guide](how-to/replication.md)"
     ),
     "PutBucketVersioning": "no MFA delete",
     "PutBucketWebsite": "see [the guide](how-to/websites.md)",
@@ -74,7 +74,7 @@ server's routes, and a test keeps it up to date.
 storectl also supports uploads from HTML forms, presigned URLs of both signature versions, and anonymous access through
 policies and ACLs. Conditional requests may use all forms of RFC 9110, including those that AWS refuses. A write that
 would exceed a quota fails with 403 QuotaExceeded.
-The S3 port also serves [part of STS](reference/access-control.md#sts), and optionally [of IAM](reference/iam.md).
+The S3 port also serves [part of STS](reference/access-control.md#sts), and optionally [of IAM](how-to/iam-api.md).
 
 ## What is refused
 
