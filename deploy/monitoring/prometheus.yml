@@ -1,4 +1,4 @@
-# Scrapes every node of a cluster, and loads the alert rules. docs/how-to/prometheus.md explains the setup.
+# Scrapes every node of a cluster, and loads the alert rules. docs/how-to/monitor.md explains the setup.
 
 global:
   scrape_interval: 15s

@@ -44,7 +44,7 @@ In the environment, the items of a list are separated by commas. A running node 
 [when it receives SIGHUP](../how-to/start-a-node.md#change-settings). All others need a restart."""
 
 _METRICS_INTRODUCTION = """\
-A node serves these metrics at `/metrics` of its admin listener; see [the guide](../how-to/prometheus.md). Every series
+A node serves these metrics at `/metrics` of its admin listener; see [the guide](../how-to/monitor.md). Every series
 has the label `node`, the name of the node that reports it. The label `drive` holds the first eight digits of an id.
 
 - Counters and histograms are summed over the node's processes, and begin at zero when the node starts. When a gateway

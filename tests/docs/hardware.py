@@ -16,7 +16,7 @@ _REBUILDS = "\n".join(
 GUIDE = f"""\
 **The disks behind these figures were [modelled](../performance.md#model-disks)**, with real but nearly empty file
 systems, six drives and the code 4+2. Use them to plan, and expect a full disk to be slower.
-[`storectl doctor`](../how-to/diagnose.md) applies them to your nodes.
+[`storectl doctor`](../how-to/troubleshooting.md) applies them to your nodes.
 
 ## Cores
 

@@ -1,4 +1,4 @@
-"""Messages about the fitness of the nodes' machines and settings. docs/how-to/diagnose.md lists the checks."""
+"""Messages about the fitness of the nodes' machines and settings."""
 
 from typing import Literal, TypeAlias
 

@@ -11,7 +11,7 @@ _PAGE = """\
 Find your store, and what has gone back to an earlier state. Start the nodes with their usual commands, **the newest
 first**. Until the store is healthy again, requests may fail, but no node answers from an outdated copy while it can
 reach a newer one. A rollback of less than {seconds} seconds [may go
-unnoticed](../design/durability.md#rollback-detection).
+unnoticed](../design/guarantees.md#rollbacks-that-go-unnoticed).
 
 The refusal, the log or `storectl cluster status` names each step when it is due, and [the guide to
 disasters](../how-to/disaster-recovery.md) explains them. "Nothing" means that the store returns to full redundancy by

@@ -1,4 +1,4 @@
-// Interprets the response of `GET /cluster/status`. docs/reference/drive-states.md lists the states.
+// Interprets the response of `GET /cluster/status`. docs/how-to/troubleshooting.md lists the states.
 
 import { formatCount, plural } from "./format.js";
 
