@@ -1,7 +1,7 @@
 """Builds the documentation as a static site with search, in .cache/site. A dead link or anchor fails the build.
 
 The pages keep the relative paths that they have in the repository, so the same links work in both places. The
-navigation is that of docs/README.md.
+navigation is that of the two indexes.
 """
 
 import re
@@ -15,24 +15,31 @@ from tests.support.checkout import ROOT
 
 SOURCE, SITE = ROOT / ".cache/site-source", ROOT / ".cache/site"
 PUBLISHED = (":(glob)*.md", "docs", "deploy", "examples")
+USERS_INDEX, CONTRIBUTORS_INDEX = "docs/README.md", "docs/internals/README.md"
+
+
+def read_sections(index: str) -> list[dict]:
+    """Returns the pages of each section of an index. Links to a heading or to an index are left out."""
+    pages: list[str | dict] = [index]
+    sections = [{"Start": pages}]
+    for line in (ROOT / index).read_text().splitlines():
+        if line.startswith("## "):
+            pages = []
+            sections.append({line.removeprefix("## "): pages})
+        for title, link in re.findall(r"\[([^]]+)\]\(([^)#]+\.md)\)", line):
+            path = str(((ROOT / index).parent / link).resolve().relative_to(ROOT.resolve()))
+            if path not in (USERS_INDEX, CONTRIBUTORS_INDEX):
+                pages.append({title[0].upper() + title[1:]: path})
+    return sections
 
 
 def read_navigation() -> list[dict]:
-    """Returns a tab for each section of the index. A line that ends with a colon begins a group of pages."""
-    tabs = [{"Home": "README.md"}]
-    tab = group = ["docs/README.md"]
-    tabs.append({"Start": tab})
-    for line in (ROOT / "docs/README.md").read_text().splitlines():
-        if line.startswith("## "):
-            tab = group = []
-            tabs.append({line.removeprefix("## "): tab})
-        elif line.endswith(":"):
-            group = []
-            tab.append({line.removesuffix(":"): group})
-        for title, link in re.findall(r"\[([^]]+)\]\(([^)#]+\.md)\)", line):
-            path = (ROOT / "docs" / link).resolve().relative_to(ROOT.resolve())
-            group.append({title[0].upper() + title[1:]: str(path)})
-    return tabs
+    """Returns a tab for each section of the users' index, and one for the contributors' index."""
+    return [
+        {"Home": "README.md"},
+        *read_sections(USERS_INDEX),
+        {"Contribute": read_sections(CONTRIBUTORS_INDEX)},
+    ]
 
 
 def configure() -> dict:

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.generate import REFERENCE, render_pages
+from tests.docs.site import CONTRIBUTORS_INDEX, USERS_INDEX
 from tests.support.checkout import ROOT
 from tests.support.docs.links import read_prose, resolves
 
@@ -33,11 +34,28 @@ def test_no_page_has_the_markers_of_a_merge_conflict():
     assert [page for page in PAGES if marker.search(page.read_text())] == []
 
 
-@pytest.mark.parametrize("directory", ["how-to", "reference", "design", "internals"])
-def test_the_index_lists_every_page(directory):
-    docs = ROOT / "docs"
-    pages = {str(page.relative_to(docs)) for page in (docs / directory).glob("*.md")}
-    assert pages - set(find_links(docs / "README.md")) == set()
+def find_listed_pages(index: str) -> set[Path]:
+    directory = (ROOT / index).parent
+    return {(directory / link.partition("#")[0]).resolve() for link in find_links(ROOT / index)}
+
+
+@pytest.mark.parametrize("directory", [".", "how-to", "reference", "design", "internals"])
+def test_an_index_lists_every_page(directory):
+    pages = {page.resolve() for page in (ROOT / "docs" / directory).glob("*.md")}
+    assert pages - find_listed_pages(USERS_INDEX) - find_listed_pages(CONTRIBUTORS_INDEX) == set()
+
+
+def test_the_index_for_users_lists_every_guide():
+    guides = {page.resolve() for page in ROOT.glob("docs/how-to/*.md")}
+    assert guides - find_listed_pages(USERS_INDEX) == set()
+
+
+def test_the_pages_for_users_have_at_most_50_000_words():
+    """References that follow the code entry by entry do not count, because nobody reads them whole."""
+    references = {*render_pages(), ROOT / "docs/s3-compatibility.md", REFERENCE / "log-events.md"}
+    uncounted = {page.resolve() for page in (*references, ROOT / CONTRIBUTORS_INDEX)}
+    pages = {ROOT / "README.md", ROOT / USERS_INDEX, *find_listed_pages(USERS_INDEX) - uncounted}
+    assert sum(len(page.read_text().split()) for page in pages) <= 50_000
 
 
 def test_only_the_guide_to_upgrades_speaks_of_levels_ballots_or_earlier_versions():
