@@ -50,10 +50,9 @@ def test_the_index_for_users_lists_every_guide():
     assert guides - find_listed_pages(USERS_INDEX) == set()
 
 
-def test_the_pages_for_users_have_at_most_50_000_words():
-    """References that follow the code entry by entry do not count, because nobody reads them whole."""
-    references = {*render_pages(), ROOT / "docs/s3-compatibility.md", REFERENCE / "log-events.md"}
-    uncounted = {page.resolve() for page in (*references, ROOT / CONTRIBUTORS_INDEX)}
+def test_the_handwritten_pages_for_users_have_at_most_50_000_words():
+    generated = {*render_pages(), ROOT / "docs/s3-compatibility.md"}
+    uncounted = {page.resolve() for page in (*generated, ROOT / CONTRIBUTORS_INDEX)}
     pages = {ROOT / "README.md", ROOT / USERS_INDEX, *find_listed_pages(USERS_INDEX) - uncounted}
     assert sum(len(page.read_text().split()) for page in pages) <= 50_000
 
