@@ -16,6 +16,8 @@ class S3Dialect(Protocol):
     """Translates requests after they are authenticated and before they are authorized, so policies judge the result."""
 
     reveals_missing_keys: bool  # to callers who could read them, even if they may not list them
+    accepts_missing_payload_hash: bool  # a request without x-amz-content-sha256 signs no body
+    waives_secondary_actions: bool  # see Need.is_secondary
 
     def may_differ(self, head: RequestHead, route: Route) -> bool:
         """Returns whether a request to the S3 port needs `translate`. It is called for each, and must be fast."""

@@ -74,7 +74,7 @@ from s3.request import (
 from s3.shares import COSTLY_OPERATIONS, DocumentMemory
 from s3.signatures import sigv2, sigv4
 from s3.signatures.presigned import session_token_of, with_headers_of_query
-from s3.signatures.sigv4 import UNSIGNED, UNSIGNED_PAYLOAD, Verified
+from s3.signatures.sigv4 import EMPTY_SHA256, UNSIGNED, UNSIGNED_PAYLOAD, Verified
 from s3.sts import SessionIssuer, TokenService, is_sts_request
 
 _SECONDS_FOR_CORS = 5
@@ -280,7 +280,7 @@ class S3Service:
             return await self._cors.answer_preflight(head, route.bucket)
         if route.operation == POST_OBJECT:
             return await self._post_object(head, body, trace)
-        verified, credential = await self._authenticate(sent, head)
+        verified, credential = await self._authenticate(sent, head, body)
         return await self._run_signed(head, route, body, verified, credential, trace)
 
     async def _answer_delegated(
@@ -512,7 +512,7 @@ class S3Service:
         return form.answer(stored)
 
     async def _authenticate(
-        self, sent: RequestHead, head: RequestHead
+        self, sent: RequestHead, head: RequestHead, body: RequestBody
     ) -> tuple[Verified, Credential | None]:
         """Verifies the signature, and returns it with its credential, which is None for an unsigned request.
 
@@ -521,7 +521,9 @@ class S3Service:
         """
         settings = self._settings
         now = self._context.now()
-        signed = sigv2.parse_v2(head) or sigv4.parse(sent)
+        lacks_hash = self._tolerates_missing_hash(sent)
+        body_digest = EMPTY_SHA256 if lacks_hash else None
+        signed = sigv2.parse_v2(head) or sigv4.parse(sent, body_digest=body_digest)
         if signed is None:
             payload = head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD
             anonymous = Verified(access_key="", payload=payload, presigned=False, signature="")
@@ -540,8 +542,21 @@ class S3Service:
             verified = sigv2.verify_v2(head, signed, host_bucket=bucket, secret=secret, now=now)
         else:
             verified = sigv4.verify(sent, signed, secret=secret, region=settings.region, now=now)
+            if lacks_hash and body.length != 0:
+                verified = msgspec.structs.replace(verified, payload=UNSIGNED_PAYLOAD)
         assert credential is not None  # verify has refused an unknown key
         return verified, credential
+
+    def _tolerates_missing_hash(self, head: RequestHead) -> bool:
+        """Returns whether a request with an Authorization header lacks the hash of its body, and may do so.
+
+        curl before version 8 then signs the hash of an empty body, even if it uploads a file. Nobody can gain this by
+        removing the header from another request, if that has signed the header or a body that is not empty.
+        """
+        dialect = self._context.dialect
+        if not (dialect and dialect.accepts_missing_payload_hash):
+            return False
+        return b"authorization" in head.headers and b"x-amz-content-sha256" not in head.headers
 
 
 def _requester_of(identity: Identity, head: RequestHead, route: Route) -> Requester:

@@ -17,6 +17,7 @@ class _Request(NamedTuple):
     there: str
     here: str
     is_added: bool = False
+    is_waived: bool = False  # the extension does not demand an Allow of `here`
 
 
 _REQUESTS = (
@@ -25,8 +26,11 @@ _REQUESTS = (
         "s3:PutObject",
         "s3:PutObjectAcl",
         is_added=True,
+        is_waived=True,
     ),
-    _Request("an upload with tags", "s3:PutObject", "s3:PutObjectTagging", is_added=True),
+    _Request(
+        "an upload with tags", "s3:PutObject", "s3:PutObjectTagging", is_added=True, is_waived=True
+    ),
     _Request("an upload with If-Match", "s3:PutObject", "s3:GetObject", is_added=True),
     _Request(
         "a new bucket with an ACL such as public-read",
@@ -84,8 +88,9 @@ def describe_differences(there: Covers, here: Covers, *, is_allow: bool) -> Iter
             continue
         is_wider = here(request.here) == is_allow
         if not (is_wider and request.is_added):
+            place = "without the extension minio" if request.is_waived and is_allow else "here"
             yield (
-                f"This policy can allow {'more' if is_wider else 'less'} here: {request.description} "
+                f"This policy can allow {'more' if is_wider else 'less'} {place}: {request.description} "
                 f"{'also ' if request.is_added else ''}needs {request.here}, while MinIO checked only {request.there}."
             )
     if is_allow and here("s3:DeleteObjectVersion") and not there("s3:DeleteObject"):

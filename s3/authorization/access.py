@@ -23,9 +23,10 @@ from s3.errors import S3Error
 from s3.objects.metadata import ObjectMeta, decode
 from s3.policies.acl import allows
 from s3.policies.decision import Decision, Question, evaluate
-from s3.policies.language import ARN, Statements, bucket_arn, object_arn
+from s3.policies.language import ARN, Statements, bucket_arn, object_arn, uses_existing_tags
+from s3.protocol.messages import OWN_USER_AGENT
 from s3.protocol.names import is_bucket_name
-from s3.request import Context, Identity, Need
+from s3.request import DELEGATED_SCOPE, Context, Identity, Need
 from s3.shares import wait_for_turn
 
 # A body that has arrived within this time is committed without reading the buckets again.
@@ -312,9 +313,26 @@ class RequestAccess:
             decision = self._decide(stripped, attributes, optimistic=optimistic, anywhere=anywhere)
             if decision is Decision.EXPLICIT_DENY:
                 return decision
-        return self._evaluate(
+        decision = self._evaluate(
             need, meta, protection, is_foreign=is_foreign, optimistic=optimistic, anywhere=anywhere
         )
+        if decision is Decision.IMPLICIT_DENY and not is_foreign and self._waives(need, protection):
+            return Decision.ALLOW
+        return decision
+
+    def _waives(self, need: Need, protection: _Protection) -> bool:
+        """Returns whether the dialect grants a signed caller a permission that no policy allows or denies."""
+        dialect = self._context.dialect
+        if not (need.is_secondary and dialect and dialect.waives_secondary_actions):
+            return False
+        facts = self._facts
+        # Our own clients, such as the console and `migrate`, must learn that an ACL cannot be stored.
+        is_delegated = facts.verified.scope == DELEGATED_SCOPE
+        is_own_client = facts.head.headers.raw(b"user-agent") == OWN_USER_AGENT
+        if is_delegated or is_own_client or not facts.identity.access_key:
+            return False
+        # Where a policy decides by the tags of objects, whoever sets them could publish an object.
+        return not (need.action == "s3:PutObjectTagging" and uses_existing_tags(protection.policy))
 
     def _protection_of(self, need: Need, meta: ObjectMeta | None) -> _Protection:
         """Finds the owner, the ACL and the policy of a resource. Without a bucket, it counts as the caller's own."""

@@ -35,12 +35,14 @@ class NewObject(msgspec.Struct, frozen=True):
         meta: Its attributes as the client wants them, before the defaults of the bucket are applied.
         arguments: The same as the values of condition keys, apart from the tags.
         actions: The actions that these attributes need in addition to s3:PutObject, apart from the one for tags.
+        secondary_actions: Further such actions, which a dialect may waive.
         origin: What it keeps, if it is imported from another store.
     """
 
     meta: ObjectMeta
     arguments: Mapping[str, str] = {}
     actions: Sequence[str] = ()
+    secondary_actions: Sequence[str] = ()
     origin: Origin | None = None
 
     @property
@@ -51,8 +53,14 @@ class NewObject(msgspec.Struct, frozen=True):
     def needs(self, target: Need, more_arguments: Mapping[str, str]) -> list[Need]:
         """Lists the permissions to create the object."""
         need = target.given({**self.all_arguments, **more_arguments})
-        actions = [*self.actions, "s3:PutObjectTagging"] if self.meta.tags else self.actions
-        return [need, *(replace(need, action=action) for action in actions)]
+        needs = [need]
+        needs += [replace(need, action=action) for action in self.actions]
+        needs += [
+            replace(need, action=action, is_secondary=True) for action in self.secondary_actions
+        ]
+        if self.meta.tags:
+            needs.append(replace(need, action="s3:PutObjectTagging", is_secondary=True))
+        return needs
 
     def needs_to_commit(
         self,
@@ -66,6 +74,7 @@ class NewObject(msgspec.Struct, frozen=True):
 
 
 _LEGAL_HOLD = b"x-amz-object-lock-legal-hold"
+_SET_ACL = "s3:PutObjectAcl"
 _MAY_REMOVE_DEFAULT = "s3:PutBucketObjectLockConfiguration"
 CREATES = {"s3:objectcreationoperation": "true"}
 PREPARES = {"s3:objectcreationoperation": "false"}
@@ -93,17 +102,24 @@ async def parse_new_object(context: Context, request: S3Request) -> NewObject:
         require_future(lock.until_ms, context.latest_now())
     encryption = wanted_encryption(headers)
     meta = replace(meta, acl=acl, lock=lock, encryption=encryption)
+    arguments = _arguments_of(meta, headers, request.identity.owner)
     actions = []
+    secondary_actions = []
     if lock.mode:
         actions.append("s3:PutObjectRetention")
     if headers.get(_LEGAL_HOLD):
-        actions.append("s3:PutObjectLegalHold")
+        secondary_actions.append("s3:PutObjectLegalHold")
     if acl is not None and await _grants_to_others(request, acl):
-        actions.append("s3:PutObjectAcl")
+        if request.access.allows(replace(request.target, action=_SET_ACL, arguments=arguments)):
+            actions.append(_SET_ACL)
+        else:
+            # If the permission is waived, the ACL must not be stored, or it could come into force later.
+            secondary_actions.append(_SET_ACL)
+            meta = replace(meta, acl=None)
     if origin is not None:
         actions.append(MAY_IMPORT)
         meta = replace(meta, changed=change_times_of_headers(headers))
-    return NewObject(meta, _arguments_of(meta, headers, request.identity.owner), actions, origin)
+    return NewObject(meta, arguments, actions, secondary_actions, origin)
 
 
 async def _grants_to_others(request: S3Request, acl: Acl) -> bool:

@@ -76,11 +76,13 @@ def evaluate(
             if not statement.allow:
                 return Decision.EXPLICIT_DENY
             allowed[side] = True
+    is_allowed = all(allowed) if is_foreign else any(allowed)
     for limit in own.limits:
         decision = evaluate(question, Grants(limit), _NO_STATEMENTS, is_foreign=False)
-        if decision is not Decision.ALLOW:
+        if decision is Decision.EXPLICIT_DENY:
             return decision
-    is_allowed = all(allowed) if is_foreign else any(allowed)
+        if decision is Decision.IMPLICIT_DENY:
+            is_allowed = False
     return Decision.ALLOW if is_allowed else Decision.IMPLICIT_DENY
 
 

@@ -338,6 +338,15 @@ def uses_ldap_keys(statements: Sequence[Statement]) -> bool:
     )
 
 
+def uses_existing_tags(statements: Sequence[Statement]) -> bool:
+    """Returns whether a policy has a condition on the tags of stored objects."""
+    return any(
+        condition.key.startswith(EXISTING_TAG)
+        for statement in statements
+        for condition in statement.conditions
+    )
+
+
 def _cost_of(statements: Sequence[Statement], *, with_lists: bool) -> int:
     cost = 0
     for statement in statements:

@@ -33,6 +33,8 @@ class MinioDialect:
     """See S3Dialect. A missing bucket or a malformed argument is left to the operation, which authorizes first."""
 
     reveals_missing_keys = True
+    accepts_missing_payload_hash = True
+    waives_secondary_actions = True
 
     def may_differ(self, head: RequestHead, route: Route) -> bool:
         """See S3Dialect."""
