@@ -5,6 +5,8 @@ so its service accounts belong to a user that is named after the root access key
 """
 
 import json
+from collections.abc import Mapping
+from contextlib import suppress
 from datetime import datetime
 from typing import Any, Literal
 
@@ -16,16 +18,21 @@ from ext.minio.calls import (
     MinioCall,
     MinioError,
     MinioOperation,
+    Missing,
     minio_expiry_ms,
     minio_time,
 )
-from ext.minio.conditions import with_minio_operators
+from ext.minio.key_labels import labels_of, read_user_tags, update_labels
 from ext.minio.names import MinioUserNames, user_name_for
-from ext.minio.policies import accept_policy
+from ext.minio.policies import accept_policy, show_policy
 from ext.minio.translation import inherits_policy
 from ext.minio.users import NO_SUCH_USER, ensure_exists, is_main_key, minio_user_names
 
 ROOT_USER_POLICY = "consoleAdmin"
+_NOT_FOUND = Missing("XMinioInvalidIAMCredentials", "The specified service account is not found")
+_NO_SUCH_KEY = Missing(
+    _NOT_FOUND.code, f"{_NOT_FOUND.message} (Specified service account does not exist)"
+)
 
 
 class _NewKey(MinioBody, frozen=True):
@@ -35,6 +42,8 @@ class _NewKey(MinioBody, frozen=True):
     policy: dict[str, Any] | None = None
     expiration: datetime | None = None
     status: Literal["", "on", "enabled"] = ""
+    name: str = ""
+    description: str = ""
 
 
 class _KeyChange(MinioBody, frozen=True):
@@ -42,6 +51,8 @@ class _KeyChange(MinioBody, frozen=True):
     new_status: Literal["", "on", "off", "enabled", "disabled"] = ""
     new_policy: dict[str, Any] | None = None
     new_expiration: datetime | None = None
+    new_name: str = ""
+    new_description: str = ""
 
 
 async def _add_key(call: MinioCall) -> object:
@@ -55,16 +66,22 @@ async def _add_key(call: MinioCall) -> object:
         raise AdminError(400, "a service account cannot have the name of its user")
     if user == _user_or_caller(call) and not call.caller.identity.user:
         await ensure_exists(call, iam.AddUser(user, (ROOT_USER_POLICY,)))
+    no_user = Missing(NO_SUCH_USER.code, f"Specified target user {new.target_user} does not exist")
     try:
-        pair = await call.run(request, if_missing=NO_SUCH_USER)
+        pair = await call.run(request, if_missing=no_user)
     except AdminError as error:
         if error.status == 409:
             raise MinioError(
                 400,
                 "XMinioIAMServiceAccountNotAllowed",
-                f"{error}: the access key is already taken",
+                "Specified service account action is not allowed: the service account access key already taken",
             ) from error
         raise
+    if new.name or new.description:
+        with suppress(AdminError):  # the response has the only copy of the secret
+            await update_labels(
+                call, user, pair.access_key, name=new.name, description=new.description
+            )
     credentials = {
         "accessKey": pair.access_key,
         "secretKey": pair.secret_key,
@@ -90,18 +107,28 @@ async def _change_key(call: MinioCall) -> None:
     if change.new_status:
         enables = change.new_status in {"on", "enabled"}
         await call.run(iam.EnableAccessKey(name) if enables else iam.DisableAccessKey(name))
+    if change.new_name or change.new_description:
+        await update_labels(
+            call, key.user, name, name=change.new_name, description=change.new_description
+        )
 
 
 async def _remove_key(call: MinioCall) -> None:
-    key = await _find_key(call)
-    await call.run(iam.RemoveAccessKey(key.access_key))
+    key = await _find_key(call, if_missing=_NOT_FOUND)
+    await call.run(iam.RemoveAccessKey(key.access_key), if_missing=_NOT_FOUND)
+    with suppress(AdminError):  # otherwise the next change of a label removes those of this key
+        await update_labels(call, key.user)
 
 
 async def _get_key(call: MinioCall) -> object:
     key = await _find_key(call)
-    policy = json.dumps(with_minio_operators(key.policy)) if key.policy else ""
+    policy = ""
+    if key.policy:
+        policy = json.dumps(show_policy(key.policy, for_ldap=key.user.startswith(LDAP_USER)))
     about = {"policy": policy, "userType": "Service Account", "userProvider": "builtin"}
-    described = _describe_key(key, await minio_user_names(call))
+    described = _describe_key(
+        key, await minio_user_names(call), await read_user_tags(call, key.user)
+    )
     described.update(about)
     if not key.expires_ms:  # unlike in a listing, mc would take 1970 for a real time
         described["expiration"] = None
@@ -111,9 +138,12 @@ async def _get_key(call: MinioCall) -> object:
 async def _list_keys(call: MinioCall) -> object:
     user = _user_or_caller(call, call.parameter("user") if call.parameters("user") else "")
     names = await minio_user_names(call)
+    tags = await read_user_tags(call, user)
     return {
         "accounts": [
-            _describe_key(key, names) for key in await _service_accounts(call) if key.user == user
+            _describe_key(key, names, tags)
+            for key in await _service_accounts(call)
+            if key.user == user
         ]
     }
 
@@ -125,11 +155,12 @@ async def _list_keys_of_users(call: MinioCall) -> object:
         named = [_user_or_caller(call, user_name) for user_name in call.parameters("users") or [""]]
         users = [user for user in users if user in named]
     names = await minio_user_names(call)
+    tags = await read_user_tags(call)
     keys_by_user: dict[str, list[object]] = {user: [] for user in users}
     shows_keys = call.parameters("listType") not in (["users-only"], ["sts-only"])
     for key in await _service_accounts(call):
         if shows_keys and key.user in keys_by_user:
-            keys_by_user[key.user].append(_describe_key(key, names))
+            keys_by_user[key.user].append(_describe_key(key, names, tags))
     return {
         names[user]: {"serviceAccounts": keys, "stsKeys": None}
         for user, keys in keys_by_user.items()
@@ -140,12 +171,12 @@ async def _service_accounts(call: MinioCall) -> list[iam.AccessKeyInfo]:
     return [key for key in await call.run(iam.ListAccessKeys()) if not is_main_key(key)]
 
 
-async def _find_key(call: MinioCall) -> iam.AccessKeyInfo:
+async def _find_key(call: MinioCall, *, if_missing: Missing = _NO_SUCH_KEY) -> iam.AccessKeyInfo:
     name = call.parameter("accessKey")
     for key in await call.run(iam.ListAccessKeys(name)):
         if not is_main_key(key):
             return key
-    raise MinioError(404, "XMinioInvalidIAMCredentials", f"there is no service account {name}")
+    raise if_missing.error()
 
 
 def _user_or_caller(call: MinioCall, named: str = "") -> str:
@@ -158,18 +189,21 @@ def _user_or_caller(call: MinioCall, named: str = "") -> str:
 
 
 def _limit(policy: dict[str, Any] | None, user: str) -> str:
-    if inherits_policy(policy):
+    if policy is None or inherits_policy(policy):
         return ""
     return accept_policy(policy, for_ldap=user.startswith(LDAP_USER))
 
 
-def _describe_key(key: iam.AccessKeyInfo, names: MinioUserNames) -> dict[str, object]:
+def _describe_key(
+    key: iam.AccessKeyInfo, names: MinioUserNames, tags: Mapping[str, str]
+) -> dict[str, object]:
     return {
         "accessKey": key.access_key,
         "parentUser": names[key.user],
         "accountStatus": "off" if key.disabled else "on",
         "impliedPolicy": key.policy is None,
         "expiration": minio_time(key.expires_ms),
+        **labels_of(key, tags),
     }
 
 

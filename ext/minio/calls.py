@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import attrs
 import msgspec
@@ -14,18 +14,7 @@ from ext.site import S3PortSite, WebCaller
 
 _T = TypeVar("_T")
 # Fields that restrict nothing. The Java SDK sends the last two with a new user, and MinIO ignores them.
-_DESCRIPTIVE = frozenset(
-    {
-        "comment",
-        "description",
-        "name",
-        "newComment",
-        "newDescription",
-        "newName",
-        "memberOf",
-        "policyName",
-    }
-)
+_DESCRIPTIVE = frozenset({"comment", "description", "name", "newComment", "memberOf", "policyName"})
 
 
 class MinioError(AdminError):
@@ -34,6 +23,17 @@ class MinioError(AdminError):
     def __init__(self, status: int, code: str, message: str) -> None:
         super().__init__(status, message)
         self.code = code
+
+
+class Missing(NamedTuple):
+    """MinIO's error for something that does not exist. Some clients compare the whole message, so it names nothing."""
+
+    code: str
+    message: str
+
+    def error(self) -> MinioError:
+        """Returns the exception."""
+        return MinioError(404, self.code, self.message)
 
 
 class MinioBody(msgspec.Struct, frozen=True, rename="camel"):
@@ -49,8 +49,8 @@ class MinioCall:
     body: bytes
     received: datetime
 
-    async def run(self, request: AdminRequest[_T], *, if_missing: str = "") -> _T:
-        """Executes an admin operation if the caller may. `if_missing` is MinIO's code for its status 404."""
+    async def run(self, request: AdminRequest[_T], *, if_missing: Missing | None = None) -> _T:
+        """Executes an admin operation if the caller may. `if_missing` is MinIO's error for its status 404."""
         if refusal := self.caller.refusal_of(type(request)):
             raise AdminError(403, refusal)
         # Only decoding checks the limits of the fields, and the storage process would not decode its own request.
@@ -59,7 +59,7 @@ class MinioCall:
             return await self._site.execute(request, self.caller.admin)
         except AdminError as error:
             if error.status == 404 and if_missing:
-                raise MinioError(404, if_missing, str(error)) from error
+                raise if_missing.error() from error
             raise
 
     @property

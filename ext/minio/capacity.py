@@ -98,7 +98,7 @@ async def _find_bucket(call: MinioCall) -> buckets.BucketInfo:
     for bucket in await call.run(buckets.ListAllBuckets()):
         if bucket.bucket == name:
             return bucket
-    raise MinioError(404, "NoSuchBucket", f"there is no bucket {name}")
+    raise MinioError(404, "NoSuchBucket", "The specified bucket does not exist")
 
 
 async def _set_quota(call: MinioCall) -> None:

@@ -7,7 +7,7 @@ that does not compare text, and its NumericNotEquals and DateNotEquals do not ho
 Source: the package policy/condition of github.com/minio/pkg, version 3.0.28.
 """
 
-import json
+import copy
 from typing import Any
 
 from s3.policies.conditions import PolicyError
@@ -27,9 +27,9 @@ def translate_condition(condition: dict[str, _Json] | None) -> dict[str, _Json]:
     return translated
 
 
-def with_minio_operators(document: str) -> _Json:
-    """Decodes a valid policy for a client of MinIO, so that it keeps its meaning if the client writes it back."""
-    decoded: _Json = json.loads(document)
+def with_minio_operators(document: _Json) -> _Json:
+    """Returns a valid policy in a form that keeps its meaning if a client of MinIO writes it back."""
+    decoded = copy.deepcopy(document)
     statements = decoded["Statement"]
     if not isinstance(statements, list):
         statements = [statements]

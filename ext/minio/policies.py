@@ -5,17 +5,24 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from cluster.access.records import is_name
 from cluster.admin.api import groups, iam
 from cluster.admin.api.base import AdminError, Name
-from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
+from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation, Missing
 from ext.minio.conditions import with_minio_operators
 from ext.minio.names import migrated_policy_name, user_name_for
+from ext.minio.originals import encode_with_original, find_original, without_original
 from ext.minio.translation import is_shared_policy, translate_policy
 from ext.minio.users import find_group, find_user, minio_user_names
 from s3.policies.conditions import PolicyError
 from s3.policies.language import BUILT_IN, allow_everywhere
 
-_NO_SUCH_POLICY = "XMinioAdminNoSuchPolicy"
+_Json = dict[str, Any]
+_NO_SUCH_POLICY = Missing(
+    "XMinioAdminNoSuchPolicy",
+    "The canned policy does not exist. (Specified canned policy does not exist)",
+)
+_LIST_FIELDS = frozenset({"Action", "NotAction", "Resource", "NotResource"})
 # MinIO has this policy from the start. Here it is stored when it is first attached, since its name is not reserved.
 _DIAGNOSTICS = "diagnostics"
 _DIAGNOSTICS_DOCUMENT = allow_everywhere("admin:GetClusterStatus", "admin:GetMetrics")
@@ -75,7 +82,7 @@ class _Entities:
         return mappings
 
 
-def accept_policy(document: object, *, for_ldap: bool, is_shared: bool = False) -> str:
+def accept_policy(document: _Json, *, for_ldap: bool, is_shared: bool = False) -> str:
     """Returns our form of a policy of MinIO. Raises AdminError (400) unless it can keep its whole meaning.
 
     See translate_policy for the arguments.
@@ -91,7 +98,41 @@ def accept_policy(document: object, *, for_ldap: bool, is_shared: bool = False) 
     if translated.losses:
         advice = "Change the policy, or use `storectl policy set`"
         raise MinioError(400, "XMinioMalformedIAMPolicy", " ".join([*translated.losses, advice]))
-    return json.dumps(translated.document, separators=(",", ":"))
+    return encode_with_original(translated.document, document)
+
+
+def show_policy(text: str, *, for_ldap: bool = False, is_shared: bool = False) -> _Json:
+    """Returns a stored policy for a client of MinIO, as it was given to `accept_policy` with the same arguments.
+
+    A policy that was written in another way has no such original, and is shown with MinIO's operators.
+    """
+
+    def translate(original: _Json) -> _Json:
+        return translate_policy(original, for_ldap=for_ldap, is_shared=is_shared).document
+
+    stored = json.loads(text)
+    if original := find_original(stored, translate):
+        return original | {"Statement": list(map(_with_lists, _listed(original.get("Statement"))))}
+    return with_minio_operators(without_original(stored))
+
+
+def _with_lists(statement: _Json) -> _Json:
+    """Returns a statement as MinIO does, which gives a list wherever one was allowed."""
+    shown = dict(statement)
+    for name in _LIST_FIELDS & statement.keys():
+        shown[name] = _listed(statement[name])
+    if condition := statement.get("Condition"):
+        shown["Condition"] = {
+            operator: {key: _listed(values) for key, values in comparisons.items()}
+            for operator, comparisons in condition.items()
+        }
+    return shown
+
+
+def _listed(value: object) -> list[Any]:
+    if value is None:
+        return []
+    return value if isinstance(value, list) else [value]
 
 
 async def _set_policy(call: MinioCall) -> None:
@@ -113,10 +154,9 @@ async def _refuse_stale_copy(call: MinioCall, name: str, document: object) -> No
     copy = f"{name}-ldap"
     if not {name, copy} <= {listed.policy for listed in await call.run(iam.ListPolicies())}:
         return
-    text = (await call.run(iam.GetPolicy(copy))).document
-    stored = json.loads(text)
+    stored = without_original(json.loads((await call.run(iam.GetPolicy(copy))).document))
     wanted = translate_policy(document, for_ldap=True).document
-    if "ldap:" in text and not is_shared_policy(stored) and stored != wanted:
+    if "ldap:" in json.dumps(stored) and not is_shared_policy(stored) and stored != wanted:
         raise AdminError(
             400,
             f"policy {copy} may be a copy of this policy for the directory, and would stay as it is: create {copy} "
@@ -125,19 +165,28 @@ async def _refuse_stale_copy(call: MinioCall, name: str, document: object) -> No
 
 
 async def _remove_policy(call: MinioCall) -> None:
-    await call.run(iam.RemovePolicy(call.parameter("name")), if_missing=_NO_SUCH_POLICY)
+    """Also succeeds if there is no such policy, as on MinIO."""
+    name = call.parameter("name")
+    try:
+        await call.run(iam.RemovePolicy(name))
+    except AdminError as error:
+        if error.status == 400 and is_name(name) and name not in BUILT_IN:
+            message = f"The policy cannot be removed, as it is in use ({error})"
+            raise MinioError(400, "XMinioIAMPolicyInUse", message) from error
+        if error.status != 404:
+            raise
 
 
 async def _read_policy(call: MinioCall, name: str, *, to_attach: bool = False) -> object:
     try:
         policy = await call.run(iam.GetPolicy(name), if_missing=_NO_SUCH_POLICY)
     except MinioError as error:
-        if name != _DIAGNOSTICS or error.code != _NO_SUCH_POLICY:
+        if name != _DIAGNOSTICS or error.code != _NO_SUCH_POLICY.code:
             raise
         if to_attach:
             await call.run(iam.SetPolicy(name, _DIAGNOSTICS_DOCUMENT))
         return json.loads(_DIAGNOSTICS_DOCUMENT)
-    return with_minio_operators(policy.document)
+    return show_policy(policy.document, is_shared=True)
 
 
 async def _get_policy(call: MinioCall) -> object:
@@ -158,7 +207,9 @@ async def _associate(call: MinioCall, *, attaches: bool) -> object:
     changed = sorted(named - held if attaches else named & held)
     if not changed:
         raise MinioError(
-            400, "XMinioAdminPolicyChangeAlreadyApplied", "the change is already in effect"
+            400,
+            "XMinioAdminPolicyChangeAlreadyApplied",
+            "The specified policy change is already in effect. (Specified policy update has no net effect)",
         )
     if attaches:
         await _change_policies(call, change, attached=changed, detached=())

@@ -38,7 +38,7 @@ _ADMIN_PREFIXES = (b"/minio/admin/v3/", b"/minio/admin/v4/")
 _OBJECT_HEADERS = (b"x-amz-", b"amz-sdk-", b"content-md5")
 _SIGNATURE_HEADERS = frozenset({b"x-amz-content-sha256", b"x-amz-date", b"x-amz-security-token"})
 _MAX_WAITING = 16  # requests that wait for a key derivation
-_OPERATIONS = {
+MINIO_OPERATIONS = {
     operation.route: operation
     for operation in (
         *MINIO_USER_OPERATIONS,
@@ -184,7 +184,7 @@ def _find_operation(head: RequestHead) -> MinioOperation:
     """Raises MinioError (501) for an operation that is not served."""
     path = head.path.decode("latin-1")[:200]
     name = path[len(_ADMIN_PREFIXES[0]) :] if head.path.startswith(_ADMIN_PREFIXES) else path
-    operation = _OPERATIONS.get(f"{head.method} {name}")
+    operation = MINIO_OPERATIONS.get(f"{head.method} {name}")
     if operation is None:
         instead = next(
             (text for word, text in _REPLACEMENTS.items() if word in name), "`storectl --help`"

@@ -7,12 +7,16 @@ from typing import Literal
 from cluster.access.records import check_given_key
 from cluster.admin.api import groups, iam, inline_policies
 from cluster.admin.api.base import AdminError, Name
-from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
+from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation, Missing
 from ext.minio.names import MinioUserNames, user_name_for
 from ext.minio.translation import DENY_EVERYTHING
 
-NO_SUCH_USER = "XMinioAdminNoSuchUser"
-NO_SUCH_GROUP = "XMinioAdminNoSuchGroup"
+NO_SUCH_USER = Missing(
+    "XMinioAdminNoSuchUser", "The specified user does not exist. (Specified user does not exist)"
+)
+NO_SUCH_GROUP = Missing(
+    "XMinioAdminNoSuchGroup", "The specified group does not exist. (Specified group does not exist)"
+)
 _LOCK = "minio-disabled"  # the inline policy of a group that `mc` has disabled
 
 
@@ -46,7 +50,7 @@ async def find_user(call: MinioCall, name: str) -> iam.UserInfo:
     """Returns the user who has this name in MinIO. Raises AdminError."""
     if users := await call.run(iam.ListUsers(user_name_for(name))):
         return users[0]
-    raise MinioError(404, NO_SUCH_USER, f"there is no user {name}")
+    raise NO_SUCH_USER.error()
 
 
 async def find_group(call: MinioCall, name: str) -> groups.GroupInfo:
@@ -54,7 +58,7 @@ async def find_group(call: MinioCall, name: str) -> groups.GroupInfo:
     for group in await call.run(groups.ListGroups()):
         if group.group == name:
             return group
-    raise MinioError(404, NO_SUCH_GROUP, f"there is no group {name}")
+    raise NO_SUCH_GROUP.error()
 
 
 async def ensure_exists(call: MinioCall, request: iam.AddUser | groups.AddGroup) -> bool:
@@ -157,7 +161,9 @@ async def _change_members(call: MinioCall) -> None:
     if not members:
         if group.members:
             raise MinioError(
-                400, "XMinioAdminGroupNotEmpty", f"group {name} has members: remove them first"
+                400,
+                "XMinioAdminGroupNotEmpty",
+                "The specified group is not empty - cannot remove it. Remove its members first.",
             )
         await call.run(groups.RemoveGroup(name))
 

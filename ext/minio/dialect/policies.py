@@ -2,14 +2,17 @@
 
 The stored policy says so by a condition, and is thus enforced alike by all nodes, with or without the extension. Unlike
 the translation of a migration, this one can be undone for GetBucketPolicy. Clients compare what they read with what
-they wrote, and `mc anonymous set none` removes only the statements that it recognizes.
+they wrote, and `mc anonymous set none` removes only the statements that it recognizes. Resources such as BUCKET* cannot
+be restored from their translation, so a policy that has them carries its original.
 """
 
 import json
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from ext.minio.dialect.answers import is_from_storectl, with_dialect_handler
+from ext.minio.originals import encode_with_original, find_original, without_original
 from ext.minio.translation import as_sorted_list, with_implied_actions
 from s3.buckets.settings import settings_of
 from s3.ops.bucket_policy import (
@@ -55,9 +58,10 @@ _FIELDS = {
 
 async def _put_policy(context: Context, request: S3Request) -> Response:
     text = await read_bucket_policy(request)
-    document = None if is_from_storectl(request) else _normalize(text, request.bucket)
-    if document is None:
+    given = None if is_from_storectl(request) else _decode(text)
+    if given is None:
         return await write_bucket_policy(context, request, text)
+    document = _within_bucket(given, request.bucket)
     if not document["Statement"]:
         await request.access.require([Need("s3:DeleteBucketPolicy", request.bucket)])
         return await delete_bucket_policy(context, request)
@@ -66,46 +70,52 @@ async def _put_policy(context: Context, request: S3Request) -> Response:
     former_denials = _denials_of_signed(former, request.bucket)
     new_denials = _denials_of_signed(_encode(document), request.bucket)
     stored = document if former_denials & new_denials else _for_unsigned(document, request.bucket)
-    return await write_bucket_policy(
-        context, request, text if stored == json.loads(text) else _encode(stored)
-    )
+    if document != given:
+        text = encode_with_original(stored, given)
+    elif stored != json.loads(text):
+        text = _encode(stored)
+    return await write_bucket_policy(context, request, text)
 
 
 async def _get_policy(context: Context, request: S3Request) -> Response:
     response = await get_bucket_policy(context, request)
-    text = settings_of(await find_bucket(request)).policy
-    if _SIGNER not in text or is_from_storectl(request):
+    assert isinstance(response.body, bytes)
+    stored = None if is_from_storectl(request) else _decode(response.body.decode())
+    if stored is None:
         return response
-    stored = _normalize(text, request.bucket)
-    if not stored:
-        return response
+    document = _for_all_callers(stored, request.bucket)
+    original = find_original(document, partial(_within_bucket, bucket=request.bucket))
+    shown = original or without_original(document)
+    if shown != stored:
+        response.body = _encode(shown).encode()
+    return response
+
+
+def _for_all_callers(stored: _Json, bucket: str) -> _Json:
+    """Undoes `_for_unsigned`, but only if writing the result back would restore the stored policy."""
     given = [
         _without_condition(statement)
         for statement in stored["Statement"]
         if statement.get("Sid") != _FOR_VERSIONS
     ]
-    original = stored | {"Statement": given}
-    # The translation is undone only if writing the result back would restore the stored policy.
-    if original != stored and _for_unsigned(original, request.bucket) == stored:
-        response.body = _encode(original).encode()
-    return response
+    undone = stored | {"Statement": given}
+    return undone if _for_unsigned(undone, bucket) == stored else stored
 
 
-def _normalize(text: str, bucket: str) -> _Json | None:
-    """Returns a policy with the names of fields and the resources that AWS demands, or None if it is malformed."""
+def _decode(text: str) -> _Json | None:
+    """Returns a policy with the names of fields that AWS demands, or None unless it has a list of statements."""
     try:
         document = json.loads(text, object_pairs_hook=_respell_fields)
     except (ValueError, RecursionError):
         return None
+    return document if _has_statements(document) else None
+
+
+def _has_statements(document: object) -> bool:
     match document:
-        case {"Statement": list(statements)} if all(
-            isinstance(statement, dict) for statement in statements
-        ):
-            return {
-                **document,
-                "Statement": [_within_bucket(statement, bucket) for statement in statements],
-            }
-    return None
+        case {"Statement": list(statements)}:
+            return all(isinstance(statement, dict) for statement in statements)
+    return False
 
 
 def _respell_fields(pairs: list[tuple[str, Any]]) -> _Json:
@@ -113,7 +123,15 @@ def _respell_fields(pairs: list[tuple[str, Any]]) -> _Json:
     return refuse_duplicates([(_FIELDS.get(name.lower(), name), value) for name, value in pairs])
 
 
-def _within_bucket(statement: _Json, bucket: str) -> _Json:
+def _within_bucket(document: _Json, bucket: str) -> _Json:
+    """Returns a policy with the resources that AWS demands. Raises PolicyError if it is malformed."""
+    if not _has_statements(document):
+        raise PolicyError("Statement must be a list of statements")
+    statements = [_with_own_resources(statement, bucket) for statement in document["Statement"]]
+    return document | {"Statement": statements}
+
+
+def _with_own_resources(statement: _Json, bucket: str) -> _Json:
     given = statement.get("Resource")
     own = ARN + bucket
     resources = given if isinstance(given, list) else [given]

@@ -65,6 +65,12 @@ root.add_service_account(
 )
 assert json.loads(root.get_service_account("lasting"))["expiration"] == "9999-12-31T23:59:59Z"
 assert json.loads(root.get_service_account("of-root"))["expiration"] is None
+root.update_service_account(access_key="lasting", name="backup", description="Runs at night")
+lasting = json.loads(root.get_service_account("lasting"))
+assert (lasting["name"], lasting["description"]) == ("backup", "Runs at night")
+assert json.loads(root.get_service_account("of-root"))["name"] == ""
+assert json.loads(root.policy_info("data")) == allowing("data/*")
+assert "service account does not exist" in refusal(root.get_service_account, "absent")
 assert "admin:AddUser" in refusal(admin_as("of-root", "its-secret").user_add, "eve", "eve-secret")
 assert "admin:ListUsers" in refusal(
     admin_as("app", "second-secret").attach_policy, ["consoleAdmin"], user="app"

@@ -203,3 +203,16 @@ async def test_a_deny_that_binds_signed_requests_still_does_after_the_bucket_is_
 )  # fmt: skip
 def test_the_last_ending_of_a_key_gives_its_type(key, kind):
     assert content_type_of(key) == kind
+
+
+@pytest.mark.parametrize("denials", [(), (rule("Deny", "GetObject", "app/a"),)])
+async def test_a_bucket_policy_reads_back_as_it_was_written_until_it_is_edited_elsewhere(denials):
+    store = await new_store("a")
+    text = for_everybody(rule("Allow", "GetObject", "app*"), *denials)
+    await send(store, "PUT", body=text, policy="")
+    assert json.loads((await send(store, "GET", policy="")).body) == json.loads(text)
+    stored = json.loads((await send(store, "GET", headers=OF_STORECTL, policy="")).body)
+    stored["Statement"][0]["Action"] = "s3:PutObject"
+    await send(store, "PUT", body=json.dumps(stored), headers=OF_STORECTL, policy="")
+    shown = json.loads((await send(store, "GET", policy="")).body)
+    assert (list(shown), shown["Statement"][0]["Action"]) == (["Statement"], "s3:PutObject")

@@ -234,7 +234,7 @@ def test_a_condition_is_translated_and_survives_being_read_and_written_back(thei
     given = policy(statement("Deny", "s3:*", "b/${aws:username}", Condition=condition))
     document = translate_policy(given, is_shared=True).document
     assert [[*one["Condition"]] for one in document["Statement"]] == [[ours, "Null"]] * 2
-    again = translate_policy(with_minio_operators(json.dumps(document)), is_shared=True)
+    again = translate_policy(with_minio_operators(document), is_shared=True)
     assert (again.document, again.losses) == (document, ())
 
 
