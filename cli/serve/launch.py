@@ -92,11 +92,7 @@ def console_address(port: int = ADMIN_PORT) -> str:
 
 def describe_node(endpoint: str, admin_url: str | None, state: Path, warning: str) -> str:
     """Returns the text with which a node greets."""
-    console = (
-        f'  console    {admin_url}  (sign in with "Access key" and the root keys)\n'
-        if admin_url
-        else ""
-    )
+    console = f"  console    {admin_url}  (sign in with the root keys)\n" if admin_url else ""
     keys = f"  root keys  in {state / CREDENTIALS_FILE}\n"
     if not (state / CREDENTIALS_FILE).exists():  # as with a key server
         keys = ""

@@ -56,26 +56,31 @@ class SessionRoutes:
         head = head_of(request)
         body = await read_limited_body(request, _MAX_FORM_BYTES)
         form = decode_http_request(StartSession, head.parameters, body)
+        name = form.access_key or form.user
         kind = "ldap" if form.is_ldap else "user"
-        name = f"key/{form.access_key}" if form.access_key else f"{kind}/{form.user}"
-        stranger = AdminCaller("anonymous", name, remote=head.remote)
+        claimed = f"key/{name}" if form.access_key else f"{kind}/{name}"
+        stranger = AdminCaller("anonymous", claimed, remote=head.remote)
         audit = audit_of(request)
         audit.action = form.action()
         audit.caller = stranger
-        if wait := self._attempts.begin(name, head.remote, trio.current_time()):
+        limited = f"{kind}/{name}"  # an access key has one limit, in whichever field it is given
+        if wait := self._attempts.begin(limited, head.remote, trio.current_time()):
             seconds = math.ceil(wait)
             error = {"error": f"too many attempts have failed: try again in {seconds} seconds"}
             return json_response(error, 429, {"retry-after": str(seconds)})
         audit.is_published = True
         with supervise_operation(form, stranger, self._service.emit):
             try:
-                credential = await self._verify(form, head.remote)
+                credential = await self._verify_key_pair(form)
             except Exception:  # the secret was not checked
-                self._attempts.refund(name, head.remote)
+                self._attempts.refund(limited, head.remote)
                 raise
+            if credential is None and not form.access_key:
+                # If this raises, the attempt still counts, because it has ruled out a secret key.
+                credential = await self._verify_password(form, head.remote)
             if credential is None:
                 raise AdminError(401, "the name or the secret is wrong, or the user is disabled")
-            self._attempts.succeed(name, head.remote)
+            self._attempts.succeed(limited, head.remote)
             caller = await self._authenticator.verify_bearer(
                 request, credential.bearer, without_quorum=True
             )
@@ -83,14 +88,20 @@ class SessionRoutes:
         self._authenticator.cookie.write(response, request, credential.bearer)
         return response
 
-    async def _verify(self, form: StartSession, remote: str) -> NodeCredential | None:
-        credentials = self._authenticator.credentials
+    async def _verify_key_pair(self, form: StartSession) -> NodeCredential | None:
+        """Also takes the user and the password for a key pair, because the console has one form for both."""
         is_by_password = form.user or form.password or form.is_ldap
         is_by_key = form.access_key or form.secret_key
         if is_by_password and is_by_key:
             raise AdminError(400, "give a user and a password, or a key pair, but not both")
-        if form.access_key:
-            return await credentials.sign_in_with_key(form.access_key, form.secret_key)
+        access_key = form.access_key or form.user
+        if not access_key:
+            return None
+        secret = form.secret_key or form.password
+        return await self._authenticator.credentials.sign_in_with_key(access_key, secret)
+
+    async def _verify_password(self, form: StartSession, remote: str) -> NodeCredential | None:
+        credentials = self._authenticator.credentials
         if form.is_ldap:  # which counts its failures itself, together with those of STS
             origin = await self._ldap.find_origin(form.user, form.password, remote=remote)
             return await credentials.start_session(origin)

@@ -35,7 +35,8 @@ class StartSession(AdminRequest[CallerInfo], frozen=True):
     """Starts a session of twelve hours, and sets its cookie.
 
     Give either `user` and `password`, or `access_key` and `secret_key`. With `is_ldap`, the user and the password are
-    those of a person of the LDAP directory. Failed attempts are limited.
+    those of a person of the LDAP directory. A key pair is also accepted as `user` and `password`. Failed attempts are
+    limited.
     """
 
     route = "POST /session"

@@ -11,7 +11,7 @@ from botocore.auth import S3SigV4Auth, S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from ext.identity.attempts import ADDRESS_BURST
+from ext.identity.attempts import ADDRESS_BURST, NAME_BURST
 from tests.support.certificates import make_files
 from tests.support.e2e.callers import (
     CONSOLE,
@@ -214,6 +214,24 @@ def test_failed_sign_ins_are_limited_for_each_client(node):
     refused = sign_in(node.secret_key, "10.0.0.1")
     assert (refused.status_code, int(refused.headers["Retry-After"]) > 0) == (429, True)
     assert sign_in(node.secret_key, "10.0.0.2").status_code == 200
+
+
+@pytest.mark.parametrize("is_ldap", [False, True])
+def test_a_key_pair_signs_in_as_a_user_and_a_password(node, is_ldap):
+    form = {"user": node.access_key, "password": node.secret_key, "is_ldap": is_ldap}
+    answer = connect(node).post("/session", json=form, headers=CONSOLE)
+    assert "admin:ReplaceDrive" in answer.json()["actions"]
+
+
+def test_a_key_has_one_limit_in_whichever_field_it_is_given(node):
+    def guess(field, number):
+        secret = "password" if field == "user" else "secret_key"
+        headers = CONSOLE | {"X-Forwarded-For": f"10.0.1.{number}"}
+        form = {field: "guessed", secret: "a guess"}
+        return connect(node).post("/session", json=form, headers=headers).status_code
+
+    assert {guess("access_key", number) for number in range(NAME_BURST)} == {401}
+    assert guess("user", NAME_BURST) == 429
 
 
 def test_a_stolen_session_cannot_guess_the_password_of_its_user(node):

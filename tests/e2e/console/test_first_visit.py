@@ -21,7 +21,7 @@ def test_the_s3_port_leads_to_the_console_and_that_to_the_docs(console, node):
     page = console.page
     page.goto(node.endpoint)
     assert page.url.startswith(node.admin_url)
-    console.submit_key(node.access_key, node.secret_key)
+    console.submit_password(node.access_key, node.secret_key)
     expect(page.get_by_text("But not a disk that they share", exact=True)).to_be_visible()
     console.save_picture("first-overview")
 

@@ -182,7 +182,7 @@ def lose_nodes(console, cluster):
     outage = "2 of 3 nodes are down, so objects can be neither read nor written."
     expect(verdict(console)).to_have_text(outage)
     page.context.clear_cookies()
-    console.submit_key(cluster.nodes[0].access_key, cluster.nodes[0].secret_key)
+    console.submit_password(cluster.nodes[0].access_key, cluster.nodes[0].secret_key)
     expect(verdict(console)).to_have_text(outage)
     console.visit("/overview")
     console.check("overview-outage")

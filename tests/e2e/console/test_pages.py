@@ -48,7 +48,6 @@ def test_a_session_begins_with_a_password_and_ends_when_its_user_is_disabled(con
     console.open(node, "/settings")
     console.submit_password("ann", "wrong")
     expect(page.get_by_role("alert")).to_contain_text("The name or the secret is wrong")
-    expect(page.get_by_role("alert")).to_contain_text("choose “Access key”")
     console.check("sign-in")
     console.submit_password("ann", PASSWORD)
     expect(page.get_by_role("heading", name="Settings")).to_be_visible()
@@ -57,7 +56,7 @@ def test_a_session_begins_with_a_password_and_ends_when_its_user_is_disabled(con
     console.visit("/logs?view=admin")
     send_request(node.state, iam.DisableUser("ann"))
     expect(page.get_by_text("Your session has ended")).to_be_visible()
-    console.submit_key(node.access_key, node.secret_key)
+    console.submit_password(node.access_key, node.secret_key)
     expect(page.get_by_role("button", name="admin:DisableUser")).to_be_visible()  # the same page
 
     console.press("Sign out")

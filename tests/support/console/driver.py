@@ -67,20 +67,13 @@ class Console:
         if user:
             self.submit_password(user, password)
         else:
-            self.submit_key(node.access_key, node.secret_key)
+            self.submit_password(node.access_key, node.secret_key)
         expect(self.page.locator(".shell h1")).to_be_visible()
 
     def submit_password(self, user: str, password: str) -> None:
-        """Fills in the sign-in page, and submits it."""
+        """Fills in the sign-in page, which also takes a key pair, and submits it."""
         self.page.get_by_role("textbox", name="User").fill(user)
         self.page.get_by_role("textbox", name="Password").fill(password)
-        self.page.keyboard.press("Enter")
-
-    def submit_key(self, access_key: str, secret_key: str) -> None:
-        """Fills in the sign-in page with a key pair, and submits it."""
-        self.page.get_by_role("radio", name="Access key").check()
-        self.page.get_by_role("textbox", name="Access key").fill(access_key)
-        self.page.get_by_role("textbox", name="Secret key").fill(secret_key)
         self.page.keyboard.press("Enter")
 
     def visit(self, path: str) -> None:

@@ -39,7 +39,7 @@ export async function refreshCaller() {
   return now.name !== before.name || now.actions.join() !== before.actions.join();
 }
 
-/** Begins a session with `{user, password}` or with `{access_key, secret_key}`. */
+/** Begins a session with `{user, password, is_ldap}`. The first two may be a key pair. */
 export async function signIn(credentials) {
   current = await api.post("/session", credentials);
 }

@@ -10,12 +10,10 @@ import { errorBanner } from "../ui/states.js";
 import { brand } from "./frame.js";
 import { providerButtons } from "./single-sign-on.js";
 
-const METHODS = {
-  ldap: { label: "Directory", inputs: { user: "User", password: "Password" } },
-  password: { label: "Password", inputs: { user: "User", password: "Password" } },
-  key: { label: "Access key", inputs: { access_key: "Access key", secret_key: "Secret key" } },
-};
-const KEY_HINT = "For the root user, or a user from MinIO, choose “Access key”.";
+const SOURCES = [
+  ["ldap", "Directory"],
+  ["store", "This store"],
+];
 const MOSAIC_TILES = 96;
 const LDAP_QUESTION_MS = 3000;
 
@@ -24,7 +22,6 @@ export async function askToSignIn(app, notice) {
   // Without a quorum this is unknown, but the root key can still sign in.
   const signal = AbortSignal.timeout(LDAP_QUESTION_MS);
   const hasLdap = await api.get("/ldap/offered", {}, { signal }).catch(() => false);
-  const methods = Object.keys(METHODS).filter((name) => hasLdap || name !== "ldap");
   return new Promise((resolve) => {
     document.title = "Sign in · storectl";
     fill(
@@ -37,26 +34,36 @@ export async function askToSignIn(app, notice) {
           mosaic(),
           h("p", "Object storage on a cluster of equal peers."),
         ),
-        h("div.sign-in-panel", signInForm(methods, notice, resolve)),
+        h("div.sign-in-panel", signInForm(hasLdap, notice, resolve)),
       ),
     );
     app.querySelector(".field input").focus();
   });
 }
 
-function signInForm(methods, notice, onSignedIn) {
-  let [method] = methods;
-  const [inputs, problem] = [h("div.stack", inputsOf(method)), h("div", { role: "alert" })];
+// The node also takes a key pair for the user and the password, whatever the source.
+function signInForm(hasLdap, notice, onSignedIn) {
+  let source = hasLdap ? "ldap" : "store";
+  const inputs = h(
+    "div.stack",
+    field("User or access key", { name: "user", required: true, autocomplete: "username" }),
+    field("Password or secret key", {
+      name: "password",
+      required: true,
+      type: "password",
+      autocomplete: "current-password",
+    }),
+  );
+  const problem = h("div", { role: "alert" });
   const submit = button("Sign in", { type: "submit", kind: "primary" });
   const showError = (error) => {
-    const mayBeKey = method === "password" && error.status === 401;
-    fill(problem, errorBanner(error), mayBeKey && h("p.hint", KEY_HINT));
+    fill(problem, errorBanner(error));
     inputs.querySelector("[type=password]").select();
   };
   function onsubmit(event) {
     event.preventDefault();
     fill(problem);
-    const form = { ...formValues(inputs), ...(method === "ldap" && { is_ldap: true }) };
+    const form = { ...formValues(inputs), is_ldap: source === "ldap" };
     whileBusy(submit, () => signIn(form).then(onSignedIn), showError);
   }
   return h(
@@ -65,15 +72,15 @@ function signInForm(methods, notice, onSignedIn) {
     h("div", h("h1", "Sign in"), h("p.muted", `to the store at ${location.host}`)),
     notice && banner("info", notice),
     providerButtons(),
-    segmented("Sign in with", {
-      options: methods.map((name) => [name, METHODS[name].label]),
-      value: method,
-      onchange(chosen) {
-        method = chosen;
-        fill(inputs, inputsOf(method));
-        fill(problem);
-      },
-    }),
+    hasLdap &&
+      segmented("User of", {
+        options: SOURCES,
+        value: source,
+        onchange(chosen) {
+          source = chosen;
+          fill(problem);
+        },
+      }),
     inputs,
     problem,
     submit,
@@ -84,19 +91,6 @@ function signInForm(methods, notice, onSignedIn) {
       ".",
     ),
   );
-}
-
-function inputsOf(method) {
-  const [[name, nameLabel], [secret, secretLabel]] = Object.entries(METHODS[method].inputs);
-  return [
-    field(nameLabel, { name, required: true, autocomplete: "username" }),
-    field(secretLabel, {
-      name: secret,
-      required: true,
-      type: "password",
-      autocomplete: "current-password",
-    }),
-  ];
 }
 
 // Stripes of four data shards and two parity shards, which rotate from row to row.
