@@ -86,6 +86,11 @@ export function capacity({ sets, drives }) {
   };
 }
 
+/** Returns why the fault tolerance is unknown, as a phrase that can follow "waiting for". */
+export function pendingWork(status) {
+  return status.waits_for || "all drives to answer and to catch up";
+}
+
 function isNodeUp(drive, nodes) {
   return nodes.find((node) => node.node === drive.node)?.is_up ?? false;
 }
@@ -205,7 +210,7 @@ function serviceVerdict(status, faults) {
       "all drives work, but the store cannot afford to lose any",
     );
   if (spare === null)
-    return judge("info", "Checking", `all drives work; waiting for ${status.waits_for}`);
+    return judge("info", "Checking", `all drives work; waiting for ${pendingWork(status)}`);
   const { disks } = status.tolerates;
   if (disks === 0) {
     const directories = plural(spare, "directory", "directories");

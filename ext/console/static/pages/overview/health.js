@@ -3,7 +3,7 @@
 import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { formatBytes, plural } from "../../lib/format.js";
-import { capacity, driveState, hasFailed, verdict } from "../../lib/health.js";
+import { capacity, driveState, hasFailed, pendingWork, verdict } from "../../lib/health.js";
 import { may } from "../../lib/session.js";
 import { loadStatus } from "../../lib/status.js";
 import { button } from "../../ui/button.js";
@@ -67,13 +67,12 @@ function verdictCard(status) {
 function capacityFigure(status) {
   const space = capacity(status);
   if (!space) return figure("Free for objects", "–", "Unknown until more drives answer");
-  const { used } = space;
   return card(
     {},
     stat(
       "Free for objects",
       formatBytes(space.free),
-      meter(used, { label: "Used space", tone: usageTone(used) }),
+      meter(space.free / space.total, { label: "Free space", tone: usageTone(space.used) }),
       h("p.hint", `of ${formatBytes(space.total)} after parity`),
     ),
   );
@@ -83,7 +82,7 @@ function toleranceFigure(status) {
   const { tolerates, nodes: members, code, has_parity: hasParity } = status;
   const { drives, disks, nodes, zones } = tolerates;
   if (drives === null)
-    return figure("Can still lose", "–", `Unknown, waiting for ${status.waits_for}`);
+    return figure("Can still lose", "–", `Unknown, waiting for ${pendingWork(status)}`);
   if (drives < 0)
     return figure("Can still lose", toned("danger", "Nothing"), "Requests fail already");
   if (!hasParity) return figure("Can still lose", "No drive", "Parity needs more drives");
