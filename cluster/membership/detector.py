@@ -72,6 +72,10 @@ class FailureDetector:
         """Returns whether the peer has been down continuously for `suspect_seconds`."""
         return not self.is_up and now - self._down_since >= self._settings.suspect_seconds
 
+    def may_be_joining(self, now: float) -> bool:
+        """Returns whether the peer has never answered, and is not suspect yet."""
+        return not (self.is_up or self.outages or self.is_suspect(now))
+
     def reset_silence(self, alive_at: float) -> None:
         """Restarts the timeout at a sign of life, or at the end of a stall in which this process could not see one."""
         self._silent_since = max(self._silent_since, alive_at)

@@ -66,6 +66,7 @@ class PeerMonitor:
         self.detector = FailureDetector(
             settings, trio.current_time(), f"node {name()} has not answered yet"
         )
+        self._logged_refusal = ""  # empty unless the last failure was a refusal
         self._while_up: set[trio.CancelScope] = set()
         self._watchers = 0  # the open blocks of `watching`
         self._came_up = trio.Event()
@@ -225,7 +226,8 @@ class PeerMonitor:
 
     def mark_down(self, reason: str, *, is_refusal: bool = False) -> None:
         """Records that the peer is unreachable. Each new refusal is logged, since it tells the operator what to fix."""
-        is_new_refusal = is_refusal and reason != self.detector.reason
+        is_new_refusal = is_refusal and reason != self._logged_refusal
+        self._logged_refusal = reason if is_refusal else ""
         was_up = self.detector.on_failure(trio.current_time(), reason)
         if was_up or is_new_refusal:
             for scope in self._while_up:

@@ -287,7 +287,12 @@ class RemoteNode:
         self._has_wrong_certificate = isinstance(error, WrongCertificateError)
         if EXCLUDED in self._refusal:
             self._me.on_excluded()
-        self.monitor.mark_down(reason, is_refusal=isinstance(error, PeerRefusedError))
+        is_refusal = isinstance(error, PeerRefusedError)
+        may_be_joining = self.monitor.detector.may_be_joining(trio.current_time())
+        if self._has_wrong_certificate and may_be_joining:
+            # A new member signs its own certificate until it learns of its admission.
+            is_refusal = False
+        self.monitor.mark_down(reason, is_refusal=is_refusal)
         if self.refusal != before:
             self._me.on_news()
 

@@ -15,8 +15,9 @@ from cluster.rpc.framing import frame_message
 from cluster.rpc.node import PeerSettings
 from cluster.rpc.server import ServingSettings
 from cluster.state.config import Config
-from cluster.transport.base import PeerDownError
-from tests.support.transport.pair import HERE, THERE, between_two_nodes
+from cluster.transport.base import PeerDownError, WrongCertificateError
+from tests.support.sim.run import simulate
+from tests.support.transport.pair import HERE, THERE, between_two_nodes, open_pair
 
 SETTINGS = DetectorSettings(ping_seconds=1, ping_timeout_seconds=2, suspect_seconds=30)
 
@@ -47,6 +48,27 @@ def test_a_peer_is_suspected_after_one_long_outage():
     assert [detector.on_failure(now, "gone") for now in (100, 120)] == [True, False]
     assert [detector.is_suspect(now) for now in (129, 130)] == [False, True]
     assert (detector.outages, detector.reason) == (1, "gone")
+
+
+def test_the_wrong_certificate_of_a_new_peer_is_logged_only_if_it_stays():
+    async def refuse(_source, _target):
+        await trio.lowlevel.checkpoint()
+        raise WrongCertificateError("it is signed by another authority")
+
+    async def main(rng, _trace):
+        async with trio.open_nursery() as nursery:
+            pair = open_pair(rng, nursery, 0, None, None, None)
+            pair.network.open_stream = refuse
+            nursery.start_soon(pair.node.run)
+            await trio.sleep(5)
+            assert pair.here.events == []
+            assert "another authority" in pair.node.reason
+            await trio.sleep(120)
+            (event,) = pair.here.events
+            assert "another authority" in event.reason
+            nursery.cancel_scope.cancel()
+
+    simulate(main, seed=1, limit=10_000)
 
 
 @pytest.mark.parametrize("phase", [0.0, 0.3, 0.7])
