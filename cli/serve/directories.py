@@ -116,18 +116,31 @@ def check_directories(directories: Sequence[Path], state: Path) -> None:
         try:
             create_directory(directory)
         except OSError as error:
-            raise ConfigError(
-                f"cannot create the directory {directory}: {error.strerror}. In a container, mount a volume there"
-            ) from error
+            raise ConfigError(_explain_failed_creation(directory, error)) from error
         if os.statvfs(directory).f_flag & os.ST_RDONLY:
             raise ConfigError(f"{directory} is read-only: mount a writable volume there")
         if not os.access(directory, os.W_OK | os.X_OK):
-            status = directory.stat()
-            raise ConfigError(
-                f"the user {os.geteuid()} cannot write to {directory}, which belongs to the user {status.st_uid}. "
-                f'Run the node as that user (in a compose file: user: "{status.st_uid}:{status.st_gid}"), or hand '
-                f"the directory over (chown -R {os.geteuid()}). With SELinux, a bind mount also needs the option :Z"
-            )
+            raise ConfigError(_explain_ownership(directory))
+
+
+def _explain_failed_creation(directory: Path, error: OSError) -> str:
+    problem = f"cannot create the directory {directory}"
+    parents = directory.absolute().parents
+    existing = next(parent for parent in parents if os.access(parent, os.F_OK))
+    if isinstance(error, PermissionError) and existing != Path("/"):
+        return f"{problem}: {_explain_ownership(existing)}"
+    return f"{problem}: {error.strerror}. In a container, mount a volume there"
+
+
+def _explain_ownership(directory: Path) -> str:
+    status = directory.stat()
+    owner = status.st_uid
+    return (
+        f"the user {os.geteuid()} cannot write to {directory}, which belongs to the user {owner}. Run the node as that "
+        f'user (in a compose file: user: "{owner}:{status.st_gid}"; in the Helm chart: podSecurityContext.runAsUser), '
+        f"or give it a directory of its own (chown -R {os.geteuid()}). With SELinux, a bind mount also needs the "
+        "option :Z"
+    )
 
 
 def _is_existing_store(directories: Sequence[Path], state: Path) -> bool:

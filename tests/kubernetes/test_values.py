@@ -140,6 +140,7 @@ def test_an_application_bundles_one_pod_on_the_claim_of_minio(kubernetes, releas
         "image": {"repository": REPOSITORY},
         "replicas": 1,
         "persistence": {"existingClaim": "minio"},
+        "podSecurityContext": {"runAsUser": 1000, "runAsGroup": 1000, "fsGroup": 1000},
         "secrets": {
             "root": "minio",
             "rootKeys": {"accessKey": "rootUser", "secretKey": "rootPassword"},

@@ -37,7 +37,8 @@ state:
 
 persistence:
   # With `replicas: 1`, a claim that takes the place of `drives` and `state`. The node then runs as `minio server`
-  # would, and imports MinIO's data if the claim has any.
+  # would, and imports MinIO's data if the claim has any. Set runAsUser, runAsGroup and fsGroup in podSecurityContext
+  # to those of MinIO, which are 1000 in its chart. The kubelet does not hand over a volume that is still mounted.
   existingClaim: ""
   subPath: ""
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from cli.serve.directories import check_directories
 from cli.serve.permissions import check_user, protect_secrets, refuse_planted
 from cluster.base.errors import ConfigError
 from cluster.node.preparation import open_state_directory
@@ -40,6 +41,16 @@ def as_user():
         yield
     finally:
         os.setresuid(0, 0, 0)
+
+
+@needs_root
+@pytest.mark.parametrize("home", ["", ".storectl", "below/.storectl"])
+def test_a_volume_that_cannot_be_written_is_named_with_its_owner(volume, home):
+    os.chown(volume, 1000, 1000)
+    volume.chmod(0o755)
+    refusal = pytest.raises(ConfigError, match=f"to {volume}, which belongs to the user 1000")
+    with as_user(), refusal:
+        check_directories([volume / home], volume / home / "state")
 
 
 @needs_root
