@@ -29,6 +29,7 @@ from cluster.base.errors import ConfigError
 from cluster.erasure.profile import parse_profile
 from cluster.state.config import describe_settings, expand_drives, load_config
 from cluster.state.locations import is_url, parse_location
+from cluster.state.unknown_variables import find_unknown_variables
 
 _WATCH_SECONDS = 2.0
 
@@ -196,6 +197,8 @@ def config_check(config_file: Path | None) -> None:
     refuse_remote("it reads the settings on this machine")
     try:
         config = load_config(config_file, os.environ, {}, _warn_of_removed_setting)
+        for unknown in find_unknown_variables(os.environ, config):
+            print_warning(unknown.describe())
         _ = config.address
         if config.drives:
             expand_drives(config.drives)

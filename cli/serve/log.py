@@ -113,6 +113,7 @@ _WARNINGS = frozenset(
         "MinioBucketShadowed",
         "MinioVariablesIgnored",
         "SettingRemoved",
+        "VariableUnknown",
         "StateVariableTaken",
         "MinioSettingUnused",
         "MinioRootMissing",

@@ -61,6 +61,7 @@ from cluster.state.directory import NODE_FILE, StateDirectory
 from cluster.state.durable_files import is_disk_error
 from cluster.state.locations import DriveLocation, only_directories
 from cluster.state.secrets import read_private, read_root_key_pair, root_key_files
+from cluster.state.unknown_variables import find_unknown_variables
 from ext.api import Extension
 from ext.audit.targets import check_audit_settings
 from ext.console.redirect import redirect_to_listener
@@ -160,12 +161,13 @@ def start_node(
 def _load_settings(
     config_file: Path | None, flags: Mapping[str, Any], launch: Launch
 ) -> LiveConfig:
-    """Returns the reloadable settings, and warns of those in the file that no longer exist. Raises ConfigError."""
+    """Returns the reloadable settings, and warns of those that are unknown or no longer exist. Raises ConfigError."""
     removed: set[str] = set()
     settings = LiveConfig(
         lambda: launch.adjust(load_config(config_file, os.environ, flags, removed.add))
     )
     _log_events(settings.current, *map(SettingRemoved, removed))
+    _log_events(settings.current, *find_unknown_variables(os.environ, settings.current))
     return settings
 
 

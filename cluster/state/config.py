@@ -549,13 +549,18 @@ def load_config(
             else:
                 raise ConfigError(f"{path}: unknown setting {name}")
     for name, field in fields.items():
-        text = environment.get(ENVIRONMENT_PREFIX + name.upper().replace(".", "_"))
+        text = environment.get(variable_of_setting(name))
         if text is not None:
             is_list = get_origin(field.type) is tuple
             given = [element for element in text.split(",") if element] if is_list else text
             values[field.name] = _convert(field, given, strict=False)
     values.update({name: value for name, value in flags.items() if value is not None})
     return Config(**values)
+
+
+def variable_of_setting(name: str) -> str:
+    """Returns the environment variable for a setting such as "node.listen"."""
+    return ENVIRONMENT_PREFIX + name.upper().replace(".", "_")
 
 
 def _read(path: Path) -> dict[str, Any]:

@@ -1,5 +1,6 @@
 """Handles GetDiagnosis: each node examines itself, and the node that was asked compares them."""
 
+import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -21,6 +22,7 @@ from cluster.layout.names import name_of
 from cluster.node.preparation import find_state_directory
 from cluster.node.running import Node
 from cluster.state.config import Config, expand_drives
+from cluster.state.unknown_variables import find_unknown_variables
 from ext.audit.log import AUDIT_RECORDS, CheckAuditLog
 from ext.doctor.buckets import check_buckets
 from ext.doctor.disks import examine_disks
@@ -106,6 +108,8 @@ async def _examine(node: Node, config: Config) -> Diagnosis:
 
     machine = await trio.to_thread.run_sync(examine_machine, abandon_on_cancel=True)
     findings = [*machine.findings, *await _check_audit_log(node)]
+    unknown = find_unknown_variables(os.environ, config)
+    findings += [CheckResult("nodes", "warning", variable.describe()) for variable in unknown]
     findings += await examine_disks(node)
     findings += check_storage_load(await collector_of(node).read_storage_load())
     if fault := warn_of_state_fault(node):
