@@ -6,8 +6,9 @@
 #   docker compose -f deploy/compose.yaml exec node1 storectl cluster status
 #   docker compose -f deploy/compose.yaml exec node1 cat /state/root-credentials.json
 #
-# The nodes serve S3 at http://127.0.0.1:9001 to 9003. This file is for experiments on one machine. For three machines,
-# run one of these nodes on each, with its disks as volumes. See docs/how-to/systemd-and-containers.md.
+# The nodes serve S3 at http://127.0.0.1:9000, 9010 and 9020. Each sends a browser to port 9001, which is the console of
+# node 1. This file is for experiments on one machine. For three machines, run one of these nodes on each, with its
+# disks as volumes. See docs/how-to/systemd-and-containers.md.
 
 x-node: &node
   image: storectl
@@ -20,27 +21,28 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
-x-secret: &secret
+x-settings: &settings
   STORECTL_CLUSTER_SECRET: ${STORECTL_CLUSTER_SECRET:?make one with openssl rand -hex 32}
+  STORECTL_NODE_EXTENSIONS: minio  # for `mc admin`
 
 services:
   node1:
     <<: *node
     hostname: node1
-    environment: {<<: *secret, STORECTL_NODE_PEER_ADDRESS: "node1:4000"}
-    ports: ["127.0.0.1:9001:9000"]
+    environment: {<<: *settings, STORECTL_NODE_PEER_ADDRESS: "node1:4000"}
+    ports: ["127.0.0.1:9000:9000", "127.0.0.1:9001:9001"]
     volumes: ["state1:/state", "drive1a:/drives/1", "drive1b:/drives/2"]
   node2:
     <<: *node
     hostname: node2
-    environment: {<<: *secret, STORECTL_NODE_PEER_ADDRESS: "node2:4000"}
-    ports: ["127.0.0.1:9002:9000"]
+    environment: {<<: *settings, STORECTL_NODE_PEER_ADDRESS: "node2:4000"}
+    ports: ["127.0.0.1:9010:9000"]
     volumes: ["state2:/state", "drive2a:/drives/1", "drive2b:/drives/2"]
   node3:
     <<: *node
     hostname: node3
-    environment: {<<: *secret, STORECTL_NODE_PEER_ADDRESS: "node3:4000"}
-    ports: ["127.0.0.1:9003:9000"]
+    environment: {<<: *settings, STORECTL_NODE_PEER_ADDRESS: "node3:4000"}
+    ports: ["127.0.0.1:9020:9000"]
     volumes: ["state3:/state", "drive3a:/drives/1", "drive3b:/drives/2"]
 
 volumes: {state1: , drive1a: , drive1b: , state2: , drive2a: , drive2b: , state3: , drive3a: , drive3b: }

@@ -58,7 +58,7 @@ from s3.protocol.router import (
     S3Router,
     host_bucket,
 )
-from s3.protocol.unsupported import add_advice_for_path, refuse_unsupported
+from s3.protocol.unsupported import explain_for_path, refuse_unsupported
 from s3.protocol.xml import DECLARATION, XML_TYPE, element
 from s3.query_protocol import signed_service
 from s3.request import (
@@ -575,7 +575,7 @@ def _error_response(head: RequestHead, error: S3Error, request_id: str) -> Respo
     fields = "".join(element(name, value) for name, value in error.fields.items())
     fields += element("Resource", head.path.decode("latin-1"))
     headers.append(XML_TYPE)
-    body = _error_body(error.code, add_advice_for_path(error.message, head), fields, request_id)
+    body = _error_body(error.code, explain_for_path(error, head), fields, request_id)
     return Response(status=error.status, headers=headers, body=body, error=summary)
 
 

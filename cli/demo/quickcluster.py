@@ -1,6 +1,7 @@
 """Implements `make cluster`: starts three local nodes with two drives each, and prints what to try next."""
 
 import os
+import shlex
 import signal
 import sys
 import time
@@ -8,7 +9,12 @@ from pathlib import Path
 
 from cli.demo.administrator import ensure_administrator
 from cli.demo.local_cluster import CODE, DRIVES, LocalNode, StartError, start_cluster, stop_cluster
-from cli.demo.quickstart import make_demo_directory, read_admin_url, write_environment
+from cli.demo.quickstart import (
+    SETTINGS_FOR_MC,
+    make_demo_directory,
+    read_admin_url,
+    write_environment,
+)
 from cli.exits import require_linux
 from cli.serve.launch import ADMIN_PORT, console_address
 from cluster.state.directory import CREDENTIALS_FILE, StateDirectory
@@ -24,12 +30,14 @@ def main() -> int:
     s3 = int(os.environ.get("STORECTL_FIRST_PORT", "9001"))
     peers = int(os.environ.get("STORECTL_FIRST_PEER_PORT", "4001"))
     admin = int(os.environ.get("STORECTL_FIRST_ADMIN_PORT", ADMIN_PORT + 1))
+    settings = {name: os.environ.get(name, value) for name, value in SETTINGS_FOR_MC.items()}
     nodes = [
         LocalNode(
             _DIRECTORY,
             number + 1,
             f"127.0.0.1:{s3 + number}",
             f"127.0.0.1:{peers + number}",
+            settings=settings,
             admin=console_address(admin + number),
         )
         for number in range(_NODES)
@@ -84,6 +92,7 @@ Things to try, in another terminal:
   . {environment}                    # points S3 clients and storectl to node 1
   aws --endpoint-url http://{nodes[0].s3} s3 mb s3://my-bucket
   aws --endpoint-url http://{nodes[0].s3} s3 cp README.md s3://my-bucket/
+  mc admin info storectl
   kill -9 $(cat {nodes[1].directory}/pid)
   aws --endpoint-url http://{nodes[2].s3} s3 cp s3://my-bucket/README.md -
   storectl cluster status
@@ -104,10 +113,13 @@ def _watch_nodes(nodes: list[LocalNode]) -> None:
             if status is not None:
                 running.remove(node)
                 how = f"was killed (signal {-status})" if status < 0 else f"ended (status {status})"
+                variables = " ".join(
+                    f"{name}={shlex.quote(value)}" for name, value in node.settings.items()
+                )
                 print(
                     f"node {node.number} {how}; {len(running)} of {_NODES} are running. "
                     "To start it again, in another terminal:\n"
-                    f"\n  {node.command}\n",
+                    f"\n  {variables} {node.command}\n",
                     flush=True,
                 )
         time.sleep(_POLL_SECONDS)

@@ -25,7 +25,7 @@ from storectl.__main__ import STORECTL_COMMAND
 
 _DIRECTORY = Path("storectl-data")
 _START_SECONDS = 60.0
-_FOR_MC = {"STORECTL_NODE_EXTENSIONS": "minio"}  # `mc admin` needs it
+SETTINGS_FOR_MC = {"STORECTL_NODE_EXTENSIONS": "minio"}  # `mc admin` needs it
 
 
 def main() -> int:
@@ -38,7 +38,7 @@ def main() -> int:
     make_demo_directory(root)
     command = [*STORECTL_COMMAND, "node", "start", "--listen", listen, "--admin-listen", admin]
     command += ["--drives", f"{root}/drive{{1...6}}", "--state", str(state)]
-    node = subprocess.Popen(command, env=_FOR_MC | dict(os.environ))  # noqa: S603
+    node = subprocess.Popen(command, env=SETTINGS_FOR_MC | dict(os.environ))  # noqa: S603
     # A node treats SIGHUP as a reload, and would outlive the terminal.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: node.terminate())

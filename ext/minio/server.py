@@ -21,6 +21,7 @@ from ext.minio.capacity import MINIO_CAPACITY_OPERATIONS
 from ext.minio.configuration import MINIO_CONFIGURATION_OPERATIONS
 from ext.minio.encryption import NONCE_BYTES, SALT_BYTES, decrypt_message, encrypt_message
 from ext.minio.policies import MINIO_POLICY_OPERATIONS
+from ext.minio.trace import MINIO_TRACE
 from ext.minio.users import MINIO_USER_OPERATIONS
 from ext.site import S3PortSite, WebCaller
 from s3.answered import RequestTrace
@@ -46,6 +47,7 @@ _OPERATIONS = {
         *MINIO_KEY_OPERATIONS,
         *MINIO_CAPACITY_OPERATIONS,
         *MINIO_CONFIGURATION_OPERATIONS,
+        MINIO_TRACE,
     )
 }
 _CODES = {
@@ -58,7 +60,6 @@ _CODES = {
 _REPLACEMENTS = {
     "metrics": "/metrics on the admin listener, or `storectl top`",
     "heal": "`storectl heal status` and `storectl scrub start`",
-    "trace": "`storectl trace`",
     "log": "`storectl trace`",
     "top": "`storectl top`",
     "usage": "`storectl bucket usage`",

@@ -284,11 +284,14 @@ def _is_unused_header(name: str, value: str, head: RequestHead, *, is_presigned:
     return header != value
 
 
-def add_advice_for_path(message: str, head: RequestHead) -> str:
-    """Returns an error message, with one more sentence if the request was probably meant for MinIO."""
+def explain_for_path(error: S3Error, head: RequestHead) -> str:
+    """Returns the message of an error, with the way out if the request was probably meant for MinIO."""
     if not head.path.startswith(MINIO_PATHS):
-        return message
-    return (
-        f"{message.removesuffix('.')}. MinIO's health checks and admin API are served only if the setting "
-        'node.extensions has "minio".'
+        return error.message
+    advice = (
+        "For `mc admin` and MinIO's health checks, add minio to the setting node.extensions "
+        "(STORECTL_NODE_EXTENSIONS=minio), and restart the node."
     )
+    if error.code == "NoSuchBucket":  # the caller has not named a bucket
+        return advice
+    return f"{error.message.removesuffix('.')}. {advice}"

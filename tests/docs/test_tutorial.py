@@ -65,6 +65,8 @@ def test_the_cluster_tutorial_works(clone):
     peers = s3 + 3
     environment = settings(STORECTL_FIRST_PORT=str(s3), STORECTL_FIRST_PEER_PORT=str(peers))
     script = move(move("\n".join(others), "900", s3), "400", peers)
+    script = move(script, "990", int(environment["STORECTL_FIRST_ADMIN_PORT"]))
+    (restart,) = re.findall(r"^(.* node start .*) &$", script, re.MULTILINE)
     with started(start, clone, environment) as printed:
         sign_in_as_printed(printed.read_text())
         pids = {path: path.read_text() for path in clone.glob("storectl-cluster/node*/pid")}
@@ -74,6 +76,8 @@ def test_the_cluster_tutorial_works(clone):
         reported = shell(script, clone, environment)
         assert reported.endswith("node 2 has not seen this\n")
         assert "node 2 was killed" in printed.read_text()
+        assert f"\n  {restart}\n" in printed.read_text()
+        assert httpx2.get(f"http://127.0.0.1:{s3}/minio/health/live", trust_env=False).is_success
     with started(start, clone, environment):  # reuses the existing data
         again = f". storectl-cluster/env\naws --endpoint-url http://127.0.0.1:{s3 + 1} s3 cp s3://story/news -"
         assert shell(again, clone, environment) == "node 2 has not seen this\n"

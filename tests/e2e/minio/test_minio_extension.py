@@ -6,6 +6,9 @@ from pathlib import Path
 
 import httpx2
 import pytest
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
 from cluster.base.errors import ConfigError
@@ -94,13 +97,40 @@ def test_the_admin_client_of_minio_manages_a_node_through_its_gateways(node, tmp
 def test_without_the_extension_the_paths_and_variables_name_the_setting(node):
     node.start()
     node.wait_logged("MINIO_ROOT_USER and MINIO_ROOT_PASSWORD have no effect")
-    assert (
-        json.loads((node.state / "root-credentials.json").read_text())["access_key"] != "the-root"
-    )
+    keys = json.loads((node.state / "root-credentials.json").read_text())
+    assert keys["access_key"] != "the-root"
+    node.access_key = keys["access_key"]
+    node.secret_key = keys["secret_key"]
     for path in ("health/live", "admin/v3/info"):
         answer = httpx2.get(f"{node.endpoint}/minio/{path}")
         assert answer.is_client_error
         assert "node.extensions" in answer.text
+    with closing(connect(node)) as s3, pytest.raises(ClientError, match=": For `mc admin`"):
+        s3.get_object(Bucket="minio", Key="admin/v3/info")
+
+
+def test_a_trace_is_one_record_that_names_the_command_to_use(node):
+    node.settings |= {"STORECTL_NODE_EXTENSIONS": "minio"}
+    node.start()
+    request = AWSRequest("GET", f"{node.endpoint}/minio/admin/v3/trace")
+    assert httpx2.get(request.url).status_code == 403
+    S3SigV4Auth(Credentials(*ROOT.values()), "s3", "").add_auth(request)
+    answer = httpx2.get(request.url, headers=dict(request.headers))
+    assert answer.status_code == 200  # `mc` would not print the body of an error
+    assert "use `storectl trace`" in answer.json()["path"]
+
+
+def test_a_misspelt_variable_is_named_with_the_right_one(node, monkeypatch):
+    monkeypatch.setenv("STORECTL_NODE_EXTENSION", "a-private-value")
+    node.settings |= {"STORECTL_NODE_EXTENSION": "a-private-value"}
+    node.start()
+    advice = "did you mean STORECTL_NODE_EXTENSIONS?"
+    node.wait_logged(advice)
+    checked = node.storectl("config", "check", target=("--config", "/dev/null")).stdout
+    diagnosis = node.storectl("doctor").stdout
+    for report in node.log.read_text(), checked, diagnosis:
+        assert advice in " ".join(report.split())
+        assert "a-private-value" not in report
 
 
 def test_the_variables_may_name_files_and_must_be_usable(tmp_path):
