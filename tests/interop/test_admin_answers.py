@@ -279,7 +279,8 @@ def answers(tmp_path_factory):
 
 
 def test_every_served_call_is_compared():
-    assert {call.route for call in CALLS.values()} == MINIO_OPERATIONS.keys()
+    served = MINIO_OPERATIONS.keys() - {"GET trace"}  # it only says what to use instead
+    assert {call.route for call in CALLS.values()} == served
 
 
 @pytest.mark.parametrize("name", CALLS)
