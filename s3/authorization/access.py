@@ -18,12 +18,13 @@ from s3.authorization.facts import PermissionFacts, RequestFacts
 from s3.buckets.held import HeldBuckets
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.ownership import Ownership, bucket_owner_id, ownership_of
+from s3.buckets.replication import REPLICATION
 from s3.buckets.settings import bucket_statements, settings_of
 from s3.errors import S3Error
 from s3.objects.metadata import ObjectMeta, decode
 from s3.policies.acl import allows
 from s3.policies.decision import Decision, Question, evaluate
-from s3.policies.language import ARN, Statements, bucket_arn, object_arn, uses_existing_tags
+from s3.policies.language import ARN, Statements, bucket_arn, object_arn
 from s3.protocol.messages import OWN_USER_AGENT
 from s3.protocol.names import is_bucket_name
 from s3.request import DELEGATED_SCOPE, Context, Identity, Need
@@ -316,11 +317,12 @@ class RequestAccess:
         decision = self._evaluate(
             need, meta, protection, is_foreign=is_foreign, optimistic=optimistic, anywhere=anywhere
         )
-        if decision is Decision.IMPLICIT_DENY and not is_foreign and self._waives(need, protection):
+        is_unmentioned = decision is Decision.IMPLICIT_DENY
+        if is_unmentioned and not is_foreign and self._waives(need, attributes, protection):
             return Decision.ALLOW
         return decision
 
-    def _waives(self, need: Need, protection: _Protection) -> bool:
+    def _waives(self, need: Need, attributes: bytes | None, protection: _Protection) -> bool:
         """Returns whether the dialect grants a signed caller a permission that no policy allows or denies."""
         dialect = self._context.dialect
         if not (need.is_secondary and dialect and dialect.waives_secondary_actions):
@@ -331,8 +333,23 @@ class RequestAccess:
         is_own_client = facts.head.headers.raw(b"user-agent") == OWN_USER_AGENT
         if is_delegated or is_own_client or not facts.identity.access_key:
             return False
-        # Where a policy decides by the tags of objects, whoever sets them could publish an object.
-        return not (need.action == "s3:PutObjectTagging" and uses_existing_tags(protection.policy))
+        if need.action == "s3:GetObjectVersionTagging":  # naming the version must not evade a Deny
+            return self.allows(replace(need, action="s3:GetObjectTagging"), attributes)
+        if need.action == "s3:PutObjectTagging":
+            return not self._tags_confer_power(need.bucket, protection)
+        return True
+
+    def _tags_confer_power(self, name: str, protection: _Protection) -> bool:
+        """Returns whether the tags of an upload to a bucket could grant access to it, or delete other versions."""
+        own = self._facts.identity.grants
+        if any(policy.uses_tags for policy in (protection.policy, own.statements, *own.limits)):
+            return True
+        bucket = self._buckets[name]
+        if not isinstance(bucket, Bucket):
+            return False
+        if REPLICATION.of(bucket) is not None:  # the policy of a destination is not known here
+            return True
+        return any(rule.tags and rule.all_versions for rule in settings_of(bucket).lifecycle)
 
     def _protection_of(self, need: Need, meta: ObjectMeta | None) -> _Protection:
         """Finds the owner, the ACL and the policy of a resource. Without a bucket, it counts as the caller's own."""

@@ -9,6 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from ext.minio.extension import MinioSettings, setup_minio
+from s3.buckets.lifecycle import LifecycleRule
+from s3.buckets.replication import REPLICATION, Replication
+from s3.buckets.settings import change_settings
 from s3.policies.language import ARN, EVERYTHING, grants_of, limit_grants
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures import sigv4
@@ -28,7 +31,7 @@ def rule(effect, *actions, **more):
 
 
 def text_of(*rules):
-    return json.dumps({"Statement": rules})
+    return json.dumps({"Version": "2012-10-17", "Statement": rules})
 
 
 USUAL = rule("Allow", "GetObject", "PutObject", "DeleteObject")
@@ -45,6 +48,15 @@ async def new_store(*rules, lenient=True):
 async def set_policy(store, statement):
     body = text_of(statement | {"Principal": "*"}).encode()
     await Client(store.objects)("PUT", "/app", "policy", body=body)
+
+
+async def add_rule(store, statement, place):
+    if place == "user":
+        store.grant(grants_of((text_of(USUAL, statement),)))
+    elif place == "bucket":
+        await set_policy(store, statement)
+    else:  # The key's policy comes first, and neither allows nor denies the action.
+        store.grant(limit_grants(EVERYTHING, [text_of(USUAL), text_of(USUAL, statement)]))
 
 
 async def upload(store, headers, **options):
@@ -94,21 +106,58 @@ async def test_tags_are_stored_and_only_their_number_is_shown(headers):
 async def test_a_deny_binds_wherever_it_is(headers, denial, place):
     store = await new_store()
     assert await upload(store, headers) == 200
-    if place == "user":
-        store.grant(grants_of((text_of(USUAL, denial),)))
-    elif place == "bucket":
-        await set_policy(store, denial)
-    else:  # The key's policy comes first, and neither allows nor denies the action.
-        store.grant(limit_grants(EVERYTHING, [text_of(USUAL), text_of(USUAL, denial)]))
+    await add_rule(store, denial, place)
     assert await upload(store, headers) == 403
 
 
 @pytest.mark.parametrize("headers", [TAGGED, COPY])
-async def test_tags_that_could_publish_an_object_need_their_permission(headers):
+@pytest.mark.parametrize("place", ["user", "bucket", "session"])
+@pytest.mark.parametrize(
+    "more",
+    [
+        {"Condition": {"StringEquals": {"s3:ExistingObjectTag/open": "yes"}}},
+        {"Condition": {"StringEquals": {"aws:UserAgent": "${s3:ExistingObjectTag/open}"}}},
+        {"Resource": f"{ARN}app/${{s3:ExistingObjectTag/open}}"},
+        {"Condition": {"StringEquals": {"s3:RequestObjectTag/team": "a"}}},
+        {"Condition": {"ForAllValues:StringEquals": {"s3:RequestObjectTagKeys": "team"}}},
+    ],
+)
+async def test_tags_need_their_permission_where_a_policy_depends_on_tags(more, place, headers):
     store = await new_store()
-    is_open = {"StringEquals": {"s3:ExistingObjectTag/open": "yes"}}
-    await set_policy(store, rule("Allow", "GetObject", Condition=is_open))
+    action = "PutObjectTagging" if "RequestObjectTag" in str(more) else "GetObject"
+    await add_rule(store, rule("Allow", action, **more), place)
     assert await upload(store, headers) == 403
+
+
+def expiry(*, all_versions):
+    by_tag = LifecycleRule(
+        rule_id="r", enabled=True, tags={"open": "yes"}, days=1, all_versions=all_versions
+    )
+    return lambda settings: replace(settings, lifecycle=(by_tag,))
+
+
+@pytest.mark.parametrize(
+    ("change", "status"),
+    [
+        (expiry(all_versions=None), 200),
+        (expiry(all_versions=True), 403),
+        (REPLICATION.set_to(Replication(remote="west", rules=())), 403),
+    ],
+)
+async def test_tags_need_their_permission_where_they_reach_beyond_the_new_version(change, status):
+    store = await new_store()
+    bucket = await store.objects.get_bucket("app")
+    await store.objects.change_bucket(bucket, change_settings(change))
+    assert await upload(store, {}) == 200
+    assert await upload(store, TAGGED) == status
+
+
+async def test_naming_a_version_does_not_evade_a_deny_of_reading_tags():
+    read_versions = rule("Allow", "GetObjectVersion")
+    copy = {"x-amz-copy-source": "app/tagged?versionId=null"}
+    assert await upload(await new_store(read_versions), copy) == 200
+    store = await new_store(read_versions, rule("Deny", "GetObjectTagging"))
+    assert await upload(store, copy) == 403
 
 
 @pytest.mark.parametrize("headers", [PUBLIC, TAGGED])
