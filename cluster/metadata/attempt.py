@@ -2,6 +2,9 @@
 
 The reply callbacks drive the attempt, so there is no task switch between PREPARE and ACCEPT.
 
+A drive that loses against the hedge of a PREPARE is asked last by later ones. It still gets every ACCEPT, and regains
+its place as soon as it answers one in time, so no write has to wait in order to find out whether it has recovered.
+
 Every write passes through here, so the drives that have promised or accepted are plain bitmaps of their indexes.
 """
 
@@ -16,6 +19,7 @@ from cluster.base.ids import RowKey
 from cluster.drives.distance import order_by_distance
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.members import Members
+from cluster.metadata.queries import OvertakenDrives
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import (
     Accept,
@@ -56,8 +60,11 @@ class EarlyPrepare:
     read quorum, and to the other voters after a refusal. It must be either passed to an Attempt or closed.
     """
 
-    def __init__(self, members: Members, timer: RoundTimer, message: Prepare) -> None:
+    def __init__(
+        self, members: Members, timer: RoundTimer, overtaken: OvertakenDrives, message: Prepare
+    ) -> None:
         self.members = members
+        self._overtaken = overtaken
         self.message = message
         self.sent_at = trio.current_time()
         self.answers: list[tuple[int, Reply]] = []
@@ -69,7 +76,10 @@ class EarlyPrepare:
         self._refused = 0
         self._is_fenced = False  # a drive has refused the epoch of the bucket
         self._is_awaited = False  # a task is in `wait_promised`
-        voters = order_by_distance(members.drives, members.readers)
+        self._overdue = 0  # the bitmap of the drives that had not replied at the time of the hedge
+        voters = overtaken.put_last(
+            members.drives, order_by_distance(members.drives, members.readers)
+        )
         nearest = members.electorate.read.needed
         self.unasked: Sequence[int] = voters[nearest:]
         for index in voters[:nearest]:
@@ -80,11 +90,13 @@ class EarlyPrepare:
         if not self._is_decided:
             self._is_awaited = True
             self.round.hedge_at = self.sent_at + hedge_seconds
-            self.round.on_hedge = self._ask_others
+            self.round.on_hedge = self._hedge
             await self.round.wait(round_seconds, self._needs_slow_drives)
             self._is_awaited = False
             self.round.on_hedge = None
             self.round.reopen()
+            if self._overdue:
+                _note_overtaken(self._overtaken, self.members, self._overdue & self.round.expected)
         return not self._is_fenced and self.members.electorate.read.is_met(self._promised)
 
     def _needs_slow_drives(self) -> bool:
@@ -96,6 +108,11 @@ class EarlyPrepare:
         """Whether the replies so far show that the PREPARE has succeeded, or that it cannot succeed."""
         read = self.members.electorate.read
         return self._is_fenced or read.is_met(self._promised) or read.is_lost(self._refused)
+
+    def _hedge(self) -> None:
+        """Notes which drives are late, and asks the others."""
+        self._overdue = self.round.expected
+        self._ask_others()
 
     def _ask_others(self) -> None:
         """Sends the PREPARE to the voters beyond the nearest quorum, unless they have got it already."""
@@ -131,6 +148,7 @@ class Attempt:
         proposer: Proposer,
         members: Members,
         timer: RoundTimer,
+        overtaken: OvertakenDrives,
         *,
         row: RowKey,
         fetch_bodies: FetchBodies,
@@ -139,11 +157,13 @@ class Attempt:
         """Prepares an attempt on the register `row`.
 
         `fetch_bodies` returns all body rows of a state, for a drive that lacks some, or None if they cannot be read.
-        With `early`, the attempt continues that PREPARE instead of sending its own.
+        With `early`, the attempt continues that PREPARE instead of sending its own. It asks the drives in `overtaken`
+        last, and keeps that set up to date.
         """
         self._proposer = proposer
         self._members = members
         self._timer = timer
+        self._overtaken = overtaken
         self._row = row
         self._fetch_bodies = fetch_bodies
         self._early = early
@@ -158,6 +178,9 @@ class Attempt:
         self._deferred_step: Step | None = None
         self._prepare: Request
         self._unasked: Sequence[int] = ()  # voters that have not been sent the PREPARE yet
+        self._overdue = 0  # the bitmap of the drives that had not replied at the time of the hedge
+        # While some drives are avoided, the Trio time until which an acceptance shows that a drive keeps up.
+        self._timely_until: float | None = None
 
     async def run(
         self,
@@ -181,9 +204,11 @@ class Attempt:
         self._round.shielded = self._proposer.first_accept is not None
         message = self._proposer.begin(ballot, members.epoch, members.electorate).message
         self._prepare = message
-        self._round.on_hedge = self._ask_others
+        self._round.on_hedge = self._hedge
         if self._early is None:
-            voters = order_by_distance(members.drives, members.readers)
+            voters = self._overtaken.put_last(
+                members.drives, order_by_distance(members.drives, members.readers)
+            )
             nearest = members.electorate.read.needed if self._proposer.tries == 1 else len(voters)
             self._unasked = voters[nearest:]
             self._round.hedge_at = trio.current_time() + hedge_seconds
@@ -202,10 +227,18 @@ class Attempt:
             raise
         assert self._result is not None
         if self._sent_accept is not None and isinstance(self._result, Committed | Declined):
+            if self._overtaken:
+                self._restore_acceptors(hedge_seconds)
             self._send_learn(self._sent_accept, straggler_seconds)
         else:
             self._round.close()
         return self._result
+
+    def _restore_acceptors(self, seconds: float) -> None:
+        """Stops avoiding the drives that have accepted, and those that do so within `seconds` from now."""
+        self._timely_until = trio.current_time() + seconds
+        for index in PositionSet(self._proposer.accepted):
+            self._overtaken.discard(self._members.drives[index].drive_id)
 
     def _needs_slow_drives(self) -> bool:
         """Returns whether to keep waiting after the deadline, because a new attempt would need the same slow drives."""
@@ -243,6 +276,11 @@ class Attempt:
             self._is_sending = False
             self._follow_deferred_step()
 
+    def _hedge(self) -> None:
+        """Notes which drives are late, and asks the others."""
+        self._overdue = self._round.expected
+        self._ask_others()
+
     def _ask_others(self) -> None:
         """Sends the PREPARE to the voters that have not got it yet, unless its phase is over."""
         others = self._unasked
@@ -269,6 +307,9 @@ class Attempt:
 
     def _follow(self, step: Step) -> None:
         """Carries out a step of the proposer: sends its ACCEPT to all drives, or records the result of the attempt."""
+        if self._overdue:
+            _note_overtaken(self._overtaken, self._members, self._overdue & self._round.expected)
+            self._overdue = 0
         if isinstance(step, Send):
             assert isinstance(step.message, Accept)
             self._sent_accept = step.message
@@ -283,6 +324,8 @@ class Attempt:
         if self._result is not None:
             if isinstance(reply, Accepted):
                 self._proposer.add_late_acceptance(index)
+                if self._timely_until is not None and trio.current_time() < self._timely_until:
+                    self._overtaken.discard(self._members.drives[index].drive_id)
             return True
         if isinstance(reply, NeedBodies) and self._sent_accept is not None:
             self._lacking_bodies.append(index)
@@ -342,3 +385,9 @@ class Attempt:
             send_hints()
         else:
             self._timer.call_later(straggler_seconds, send_hints)
+
+
+def _note_overtaken(overtaken: OvertakenDrives, members: Members, drives: int) -> None:
+    """Makes later writes avoid the drives of a bitmap, because a PREPARE has ended without their replies."""
+    for index in PositionSet(drives):
+        overtaken.add(members.drives[index].drive_id)

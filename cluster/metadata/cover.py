@@ -149,7 +149,7 @@ class CoverQuery:
         # Later queries avoid the drives that the hedge has overtaken, unless the hedge was slow as well.
         if self._late and trio.current_time() < self._round.hedge_at + hedge_seconds:
             for index in self._late & PositionSet(self._round.expected):
-                self._overtaken.add(self.cover.drives[index])
+                self._overtaken.add(self.cover.drives[index].drive_id)
         self._round.close()
 
     @property

@@ -31,7 +31,7 @@ from cluster.register.records import Register
 
 # How long after the hedge a query still waits for replies with shards.
 _SHARD_PATIENCE_SECONDS = 0.5
-_AVOID_SECONDS = 2.0  # how long an overtaken drive is asked last
+_AVOID_SECONDS = 2.0  # how long reads ask an overtaken drive last
 _QUEUEING_SECONDS = 0.02  # if even the first reply usually takes so long, the disks limit the reads
 _HEDGE_FACTOR = 6  # a hedge waits for this multiple of the usual time to the first reply
 _MAX_HEDGE_SECONDS = 2.0
@@ -68,14 +68,29 @@ class Refusals:
 
 
 class OvertakenDrives:
-    """The drives that have lately lost against a hedge. Without this, every read would wait for a slow drive."""
+    """The drives that have lately lost against a hedge. Without this, every request would wait for a slow drive."""
 
-    def __init__(self) -> None:
+    def __init__(self, avoid_seconds: float = _AVOID_SECONDS) -> None:
+        self._avoid_seconds = avoid_seconds
         self._until: dict[DriveId, float] = {}
 
-    def add(self, drive: Drive) -> None:
-        """Avoids the drive for two seconds."""
-        self._until[drive.drive_id] = trio.current_time() + _AVOID_SECONDS
+    def __bool__(self) -> bool:
+        """Returns False if no drive is avoided."""
+        return bool(self._until)
+
+    def add(self, drive: DriveId) -> None:
+        """Avoids the drive for `avoid_seconds` from now."""
+        self._until[drive] = trio.current_time() + self._avoid_seconds
+
+    def discard(self, drive: DriveId) -> None:
+        """Stops avoiding the drive."""
+        self._until.pop(drive, None)
+
+    def list_avoided(self, least_seconds: float = 0.0) -> list[DriveId]:
+        """Returns the drives that are avoided now, and were last added at least `least_seconds` ago."""
+        now = trio.current_time()
+        latest = now + self._avoid_seconds - least_seconds
+        return [drive for drive, until in self._until.items() if now < until <= latest]
 
     def put_last(self, drives: Sequence[Drive], order: Sequence[int]) -> Sequence[int]:
         """Returns the indexes in `order`, with those of the avoided drives moved to the end."""
@@ -174,7 +189,7 @@ class QuorumQuery:
         # Later queries avoid the drives that the hedge has overtaken.
         for index in self._asked_before_hedge:
             if index not in self.values:
-                self._overtaken.add(self.members.drives[index])
+                self._overtaken.add(self.members.drives[index].drive_id)
 
     async def _wait_for_chosen(self, least_seconds: float, most_seconds: float) -> None:
         """Waits for the drives beyond the quorum, until the replies show that the newest state is chosen.
@@ -292,11 +307,16 @@ class BodySearch:
         request: ReadBody,
         is_intact: Callable[[bytes], bool],
         timer: RoundTimer,
+        overtaken: OvertakenDrives,
     ) -> None:
-        """Prepares the search. `is_intact` checks the bytes that a drive returns against their digest."""
+        """Prepares the search, which asks the drives in `overtaken` last.
+
+        `is_intact` checks the bytes that a drive returns against their digest.
+        """
         self._request = request
         self._is_intact = is_intact
-        self._order = iter(order_by_distance(members.drives, range(len(members.drives))))
+        nearest = order_by_distance(members.drives, range(len(members.drives)))
+        self._order = iter(overtaken.put_last(members.drives, nearest))
         self._pending = 0
         self._read_quorum = members.electorate.read
         self._lacking = NO_POSITIONS  # the drives that do not have the body

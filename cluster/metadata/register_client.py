@@ -67,6 +67,9 @@ from cluster.register.tiering import (
 _LAYOUTS_TRIED = 4  # attempts of one query while a newer layout cannot be fetched
 _MAX_REREADS = 8  # after which a reader confirms a state, although writers keep replacing it
 _SCAN_HEDGES = 8  # a slice of a scan may take this many times as long as a lookup
+# Writes avoid a drive until an ACCEPT shows that it keeps up. This limit only serves to forget those that have left.
+_AVOID_IN_WRITES_SECONDS = 3600.0
+_LIMPING_SECONDS = 1.0  # a drive that writes avoid for so long was not just busy for a moment
 _QUERY_SECONDS = HistogramMeter(
     "metadata_query_duration_seconds", "The duration of quorum reads of metadata."
 )
@@ -157,11 +160,13 @@ class RegisterClient:
         # Cold lookups overtake each other all the time, while a listing should stay on the drives that it has warmed.
         self._overtaken = OvertakenDrives()
         self._overtaken_in_scans = OvertakenDrives()
+        self.overtaken_in_writes = OvertakenDrives(_AVOID_IN_WRITES_SECONDS)
         self._first_reply = SmoothedLatency()
         self._contended = SharedReads[Reading]()
         self._locks = WriteLocks(locks)
         self._committer = Committer(
             timer=self.timer,
+            overtaken=self.overtaken_in_writes,
             clock=clock,
             runtime=runtime,
             settings=self._settings,
@@ -346,6 +351,7 @@ class RegisterClient:
             ReadBody(row=ref.row, body=body.id, epoch=members.epoch),
             lambda data: xxhash.xxh3_128_digest(data) == body.digest,
             self.timer,
+            self._overtaken,
         )
         await search.run(
             hedge_seconds=self._settings.hedge_seconds, round_seconds=self._settings.round_seconds
@@ -477,7 +483,7 @@ class RegisterClient:
             bucket_epoch=ref.bucket_epoch,
             key_space=key_space_of(ref.row),
         ).routed(is_bulk=True)
-        return EarlyPrepare(members, self.timer, message)
+        return EarlyPrepare(members, self.timer, self.overtaken_in_writes, message)
 
     async def validate(self, ref: RegisterRef) -> EarlyPrepare:
         """Validates a cached bucket record by collecting the promises for a later `commit`. See `prepare`.
@@ -524,6 +530,14 @@ class RegisterClient:
             return await self._committer.run(members_now, operation, read_bodies, early, revise)
         finally:
             _COMMIT_SECONDS.observe(trio.current_time() - begun)
+            if self.overtaken_in_writes:
+                self._steer_reads()
+
+    def _steer_reads(self) -> None:
+        """Makes reads avoid the drives that limp, which would not show the last write until it is durable there."""
+        for drive in self.overtaken_in_writes.list_avoided(_LIMPING_SECONDS):
+            self._overtaken.add(drive)
+            self._overtaken_in_scans.add(drive)
 
     async def read_bodies(
         self, ref: RegisterRef, state: KeyState, own_bodies: Mapping[BodyId, bytes]

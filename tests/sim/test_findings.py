@@ -249,11 +249,11 @@ def test_a_fence_that_busy_nodes_refuse_is_asked_for_again():
             ]
             fence = Fence(bucket=BucketId(b"b" * 16), bucket_epoch=2)
             began = trio.current_time()
-            await fence_cover(cover(drives), fence, registers.timer)
+            await fence_cover(cover(drives), fence, registers)
             assert trio.current_time() - began < 1
             broken = [Busy(drive, busy * 1000) for drive in members.drives]
             with pytest.raises(QuorumError):
-                await fence_cover(cover(broken), fence, registers.timer)
+                await fence_cover(cover(broken), fence, registers)
             assert trio.current_time() - began < 7
 
     simulate(main, seed=1)

@@ -136,6 +136,45 @@ def test_hung_drives_do_not_stall_a_listing(hung):
     run(work, nodes=1)
 
 
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_limping_drive_delays_only_the_first_writes(nodes):
+    async def work(world, store, bucket):
+        async def replace_bucket():
+            await store.delete_bucket(await store.create_bucket("other", "me", b""))
+
+        async def upload_parts():
+            upload = await store.create_upload(bucket, b"parts", b"")
+            await store.abort_upload(bucket, b"parts", upload)
+
+        async def put_and_read():
+            await put(store, bucket, b"key")
+            await read(store, bucket, b"key", 10)
+
+        async def delete_and_list():
+            await store.delete(bucket, b"key")
+            assert await list_keys(store, bucket) == KEYS[:1]
+
+        async def time_writes():
+            durations = []
+            for write in put_and_read, delete_and_list, upload_parts, replace_bucket:
+                await trio.sleep(3)  # as for a client that writes only now and then
+                begun = trio.current_time()
+                await write()
+                durations.append(trio.current_time() - begun)
+            return durations
+
+        healthy = await time_writes()
+        # Each drive in turn, so that no quorum remains unless those that have recovered are used again.
+        for drive in world.drives():
+            usual_seconds = drive.faults.commit_seconds
+            drive.faults.commit_seconds = 0.5
+            await time_writes()
+            assert await time_writes() == pytest.approx(healthy, abs=0.025)
+            drive.faults.commit_seconds = usual_seconds
+
+    run(work, KEYS[:1], nodes=nodes)
+
+
 def test_a_hedge_does_not_multiply_a_scan():
     async def work(world, store, bucket):
         set_faults(world.drives(), row_seconds=0.001, asleep_until=trio.current_time() + 2)

@@ -136,11 +136,11 @@ def test_a_bucket_deletion_that_crashes_before_the_final_fence_leaves_no_garbage
     fence_cover = bucket_deletion.fence_cover
 
     async def work(world):
-        async def die(members, fence, watch):
+        async def die(members, fence, registers):
             if fence.dead:
                 world.crash(world.nodes[0])
                 await trio.sleep_forever()
-            return await fence_cover(members, fence, watch)
+            return await fence_cover(members, fence, registers)
 
         world.nursery.start_soon(run_cleanup, world)
         stores = [world.processes[node].store for node in world.nodes]

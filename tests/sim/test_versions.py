@@ -76,7 +76,7 @@ async def write_with_a_stale_bucket(rng, trace):
 
 @pytest.mark.sim
 def test_a_change_of_mode_without_its_fence_is_caught(monkeypatch):
-    async def wrong(members, fence, watch):
+    async def wrong(members, fence, registers):
         return members
 
     sweep(write_with_a_stale_bucket, range(2))

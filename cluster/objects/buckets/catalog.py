@@ -447,7 +447,7 @@ class Buckets:
         while True:
             cover = registers.directory.of_key_space(KeySpace.OBJECTS)
             try:
-                await fence_cover(cover, fence, registers.timer)
+                await fence_cover(cover, fence, registers)
                 break
             except QuorumError:
                 # This fetches a newer layout, if there is one.

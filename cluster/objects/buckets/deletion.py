@@ -118,7 +118,7 @@ class Deletions:
         registers = self._registers
         fence = Fence(bucket=record.bucket_id, bucket_epoch=next_bucket_epoch(record.epoch))
         cover = registers.directory.of_key_space(KeySpace.OBJECTS)
-        fenced = await fence_cover(cover, fence, registers.timer)
+        fenced = await fence_cover(cover, fence, registers)
         # A read quorum of fenced drives intersects the accept quorum of every write at the old epoch.
         return await is_bucket_empty(registers.with_cover(fenced), record.bucket_id)
 
@@ -142,7 +142,7 @@ class Deletions:
         )
         with contextlib.suppress(QuorumError):  # only a hint that the rows may be dropped
             cover = registers.directory.of_key_space(KeySpace.OBJECTS)
-            await fence_cover(cover, dead, registers.timer)
+            await fence_cover(cover, dead, registers)
 
     async def _read_result(self, name: str, version_ballot: Ballot) -> bool | None:
         """Returns the outcome of a deletion that another node has finished, with the same values as `finish`.

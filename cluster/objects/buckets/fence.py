@@ -6,6 +6,8 @@ from msgspec.structs import replace
 from cluster.base.errors import QuorumError
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.cover import Cover
+from cluster.metadata.queries import OvertakenDrives
+from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import Done, Fence, Reply, StaleEpoch
 
@@ -14,15 +16,15 @@ _RETRY_SECONDS = 0.05
 _STRAGGLER_SECONDS = 0.1  # extra wait for drives beyond the quorum; only fenced drives may be read
 
 
-async def fence_cover(cover: Cover, fence: Fence, timer: RoundTimer) -> Cover:
+async def fence_cover(cover: Cover, fence: Fence, registers: RegisterClient) -> Cover:
     """Fences enough drives of every partition that no write from an older epoch can be chosen. Raises QuorumError.
 
     Returns `cover` with reads restricted to the fenced drives. The other drives may still accept such a write, so
     their rows of the bucket prove nothing.
     """
-    fencing = _Fencing(cover, replace(fence, epoch=cover.epoch), timer)
+    fencing = _Fencing(cover, replace(fence, epoch=cover.epoch), registers.timer)
     await fencing.reach_quorums()
-    await fencing.wait_for_stragglers()
+    await fencing.wait_for_stragglers(registers.overtaken_in_writes)
     return cover.restricted_to(fencing.finish().bitmap)
 
 
@@ -31,11 +33,12 @@ class _Fencing:
 
     def __init__(self, cover: Cover, fence: Fence, timer: RoundTimer) -> None:
         self._fence = fence
+        self._drives = cover.drives
         self._everyone = PositionSet.first(len(cover.drives))
         self._fenced = NO_POSITIONS
         self._refused = NO_POSITIONS  # since they were last asked
         self._unmet = list(cover.accepts)  # the accept quorums that still lack fenced drives
-        self._waits_for_everyone = False
+        self._stragglers = NO_POSITIONS  # the drives that are awaited after the quorums are met
         self._has_seen_newer_layout = False
         self._round = Round(cover.drives, self._on_reply, timer)
 
@@ -54,13 +57,24 @@ class _Fencing:
             self._refused = NO_POSITIONS
             self._round.reopen()
 
-    async def wait_for_stragglers(self) -> None:
-        """Waits briefly for the drives beyond the quorums, so that the caller can read from more of them."""
-        if self._unmet or self._fenced == self._everyone:
+    async def wait_for_stragglers(self, overtaken: OvertakenDrives) -> None:
+        """Waits briefly for the drives beyond the quorums, so that the caller can read from more of them.
+
+        It does not wait for those in `overtaken`, and adds those for which it has waited in vain.
+        """
+        if self._unmet:
             return
-        self._waits_for_everyone = True
+        avoided = overtaken.list_avoided()
+        unfenced = self._everyone - self._fenced
+        self._stragglers = PositionSet.of(
+            index for index in unfenced if self._drives[index].drive_id not in avoided
+        )
+        if not self._stragglers:
+            return
         self._round.reopen()
         await self._round.wait(_STRAGGLER_SECONDS)
+        for index in self._stragglers & PositionSet(self._round.expected):
+            overtaken.add(self._drives[index].drive_id)
 
     def finish(self) -> PositionSet:
         """Ends the round, and returns the fenced drives. Raises QuorumError if they are too few."""
@@ -77,8 +91,8 @@ class _Fencing:
         if isinstance(reply, Done):
             self._fenced |= drive
             self._unmet = [group for group in self._unmet if not group.is_met(self._fenced.bitmap)]
-            if self._waits_for_everyone:
-                return self._fenced == self._everyone
+            if self._stragglers:
+                return self._stragglers.issubset(self._fenced)
             return not self._unmet
         self._refused |= drive
         if isinstance(reply, StaleEpoch) and reply.epoch > self._fence.epoch:

@@ -70,7 +70,7 @@ def _unknown_names(code, known):
 
 
 def _without_fence(usual):
-    async def fence_cover(members, fence, watch):
+    async def fence_cover(members, fence, registers):
         return members
 
     return fence_cover
