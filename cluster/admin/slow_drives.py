@@ -31,7 +31,8 @@ def warn_of_slow_drives(
         for drive in own:
             if drive.drive in slow:
                 name = drive.drive.hex()[:8]
+                path = f" ({drive.path})" if "/" in drive.path else ""  # unknown without an answer
                 yield (
-                    f"drive {name} ({drive.path}) of node {names[node]} is far slower than the others, {_EFFECT}. "
+                    f"drive {name}{path} of node {names[node]} is far slower than the others, {_EFFECT}. "
                     f"Check its disk, and if it stays slow, run `storectl drive retire {name}`"
                 )

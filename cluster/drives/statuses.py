@@ -11,6 +11,8 @@ from cluster.base.supervision import run_together
 from cluster.drives.drive import ANSWERING, Drive, DriveError, DriveStatus
 
 _STATUS_SECONDS = 5.0
+# A drive answers without what it has not read from its disk by then, so that at least its path arrives in time.
+STATUS_DISK_SECONDS = _STATUS_SECONDS - 1
 
 
 async def collect_statuses(drives: Sequence[Drive]) -> dict[int, DriveStatus]:
@@ -40,5 +42,9 @@ def _describe_late(drive: Drive) -> DriveStatus:
     if drive.state not in ANSWERING:
         return status
     name = f"drive {drive.drive_id.hex()[:8]}"
-    reason = f"{name} is in service, but too slow to report what it holds, so the status does not rely on it"
-    return replace(status, state=drive.state, path=name, reason=reason)
+    return replace(status, state=drive.state, path=name, reason=explain_late_status(name))
+
+
+def explain_late_status(drive: str) -> str:
+    """Returns the reason in the status of a drive that is in service, but slow. `drive` is its path or name."""
+    return f"{drive} is in service, but too slow to report what it holds, so the status does not rely on it"

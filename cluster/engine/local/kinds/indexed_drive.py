@@ -27,6 +27,7 @@ from cluster.drives.drive import (
     LocalShard,
     Stage,
 )
+from cluster.drives.statuses import STATUS_DISK_SECONDS, explain_late_status
 from cluster.drives.throttle import DriveLoad
 from cluster.engine.index.group_commit import ROLLBACK, GroupCommit, OnCommitted
 from cluster.engine.index.group_read import GroupRead
@@ -519,17 +520,21 @@ class IndexedDrive(ABC):
         missing_shards = None
         backlog = Backlog()
         if self.state in ANSWERING:
-            with suppress(DriveError):  # the state then says what is wrong
+            # After a DriveError, the state says what is wrong.
+            with suppress(DriveError), trio.move_on_after(STATUS_DISK_SECONDS):
                 await self.check_location()
                 missing_shards, backlog = await self._rows.count_missing_shards(self._unreferenced)
                 await self.measure()
                 backlog = replace(backlog, garbage_bytes=await self._rows.estimate_garbage())
+        reason = self.reason
+        if missing_shards is None and self.state in ANSWERING:
+            reason = reason or explain_late_status(str(self.root))
         return DriveStatus(
             drive=self.drive_id,
             path=str(self.root),
             position=min(self._acceptor.holdings.positions, default=0),
             state=self.state,
-            reason=self.reason,
+            reason=reason,
             usage=self._space.usage,
             missing_shards=missing_shards,
             holds_hints=backlog.hints > 0,

@@ -4,6 +4,8 @@ import pytest
 import trio
 
 from cluster.drives.drive import FULL, DriveFullError, DriveState
+from cluster.drives.statuses import ask_statuses
+from cluster.engine.local.kinds import indexed_drive
 from cluster.engine.running_calls import InjectedDiskFault
 from tests.support.drives.benches import BLOCK, LocalBench, header, stage
 
@@ -41,6 +43,16 @@ async def test_a_slow_drive_takes_longer(bench):
         begun = trio.current_time()
         await drive.read_blocks(header(), 0, [BLOCK])
         assert trio.current_time() - begun >= 0.2
+
+
+async def test_a_drive_that_is_too_slow_for_its_status_still_reports_its_path(bench, monkeypatch):
+    monkeypatch.setattr(indexed_drive, "STATUS_DISK_SECONDS", 0.1)
+    async with bench.open() as drive:
+        drive.pretend(InjectedDiskFault.HANG)
+        (status,) = await ask_statuses([drive])
+        assert (status.path, status.state) == (str(drive.root), DriveState.ACTIVE)
+        assert status.missing_shards is None
+        assert status.reason.startswith(f"{drive.root} is in service, but too slow")
 
 
 async def test_a_full_drive_refuses_data_until_it_has_free_space_again(bench):
