@@ -223,6 +223,7 @@ load: $(STAMP) disk-packages .cache/minio/bin/minio
 # PEER=minio BENCH=--disks=xfs compares on models of hard disks, and needs root.
 # PEER=minio BENCH=--sizes measures a store at rest, and the ceiling of large machines.
 # BENCH=--overload measures three nodes with full links, and without spare CPU.
+# BENCH=--limping measures requests beside a drive that takes up to two seconds to answer, and needs root.
 bench: $(STAMP) $(if $(filter minio,$(PEER)),.cache/minio/bin/minio)
 	@$(BIN)/python -m tests.bench $(BASE:%=--base=%) $(PEER:%=--peer=%) $(BENCH)
 	@$(if $(BASE)$(PEER)$(BENCH),,$(BIN)/python -m tests.bench.work)

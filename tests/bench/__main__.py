@@ -28,6 +28,7 @@ from tests.bench import (
     gateways,
     hard_disks,
     heavy,
+    limping,
     machine_sizes,
     overload,
     overview,
@@ -111,6 +112,7 @@ def _make_parser():
         "--ssds", type=int, choices=[0, 3, 6], default=0, help="for --disks: they hold our indexes"
     )
     parser.add_argument("--overload", action="store_true", help="with full links or no spare CPU")
+    parser.add_argument("--limping", action="store_true", help="beside a slow drive; needs root")
     parser.add_argument(
         "--sizes", action="store_true", help="for --peer=minio: at rest, and on large machines"
     )
@@ -118,6 +120,7 @@ def _make_parser():
     names += f", or single cells as SETUP:REQUEST,REQUEST of {' '.join(versus.REQUESTS)}"
     names += f"; with --disks: {' '.join(hard_disks.CASES)}"
     names += f"; with --overload: {' '.join(overload.CASES)}"
+    names += f"; with --limping: {' '.join(limping.CASES)}"
     names += f"; with --sizes: {' '.join(machine_sizes.CASES)}"
     parser.add_argument("cases", nargs="*", metavar="case", help=names)
     return parser
@@ -129,9 +132,13 @@ def main(arguments):
     options = parser.parse_args(arguments)
     if (options.disks or options.chart or options.sizes) and options.peer != "minio":
         parser.error("--disks, --chart and --sizes need --peer=minio")
+    if options.limping and (options.base or options.peer not in {None, "minio"}):
+        parser.error("--limping compares only with --peer=minio")
     known = hard_disks.CASES if options.disks else versus.SETUPS if options.peer else CASES
     if options.overload:
         known = overload.CASES
+    elif options.limping:
+        known = limping.CASES
     elif options.sizes:
         known = machine_sizes.CASES
     find = versus.choose_setup if known is versus.SETUPS else known.__contains__
@@ -144,7 +151,8 @@ def main(arguments):
     except paired.UnknownCommitError as error:
         parser.error(str(error))
     has_network_case = not options.cases or not WITH_NETWORK.isdisjoint(options.cases)
-    if options.peer or options.overload or has_network_case:
+    compares_deployments = options.peer or options.overload or options.limping
+    if compares_deployments or has_network_case:
         enter_network_namespace()
     # A terminated run must remove its gigabytes, too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
@@ -152,7 +160,7 @@ def main(arguments):
     scratch = Path(tempfile.mkdtemp(dir=SCRATCH)).absolute()
     try:
         pairs = _count_pairs(options.pairs, options.minutes)
-        if options.overload or options.peer:
+        if compares_deployments:
             return int(_compare_deployments(options, options.cases or list(known), scratch, pairs))
         if options.base is not None:
             usual = WITH_CPU_LIMITS if options.base.startswith(FORMER_DATA_PATH) else COMPARED
@@ -200,6 +208,9 @@ def _compare_deployments(options, chosen, scratch, pairs):
         return overview.measure_and_draw(options.chart, bench, options.pairs or 3)
     if options.sizes:
         machine_sizes.compare(chosen, bench, pairs)
+        return False
+    if options.limping:
+        limping.compare(chosen, pairs, with_minio=bool(options.peer), is_quick=options.quick)
         return False
     if options.overload:
         _, has_failed = overload.compare(chosen, options.peer or options.base, scratch, pairs)

@@ -7,6 +7,7 @@
  * - The nearest waiting read or cached write goes next, unless a read has waited for 0.5 s.
  * - Writes are acknowledged from a volatile cache. A flush empties it, which takes at least a
  *   rotation if anything was written.
+ * - While the disk limps, each read and each such flush takes a random time longer.
  *
  * It has no zones, no shingling and no torn requests, and a bad sector fails without retries.
  * It is written in C so that it leaves the processor to the store that is being measured.
@@ -51,7 +52,7 @@ struct defect {
 };
 
 struct control {
-    double slowness, stall_until, cut_at, busy_seconds;
+    double slowness, limp_seconds, stall_until, cut_at, busy_seconds;
     int64_t seeks, ignores_flushes, is_off, lost_writes, defect_count;
     struct defect defects[MAX_DEFECTS];
 };
@@ -197,6 +198,10 @@ static double seek_seconds(int64_t target) {
     return SETTLE_SECONDS + STROKE_SECONDS * sqrt(distance) + ROTATION_SECONDS / 2;
 }
 
+static double draw_limp_seconds(void) {
+    return control->limp_seconds * (0.1 + 0.9 * drand48());
+}
+
 /* The head passes over a short gap instead of seeking. */
 static double reach_seconds(int64_t target) {
     if (target < head.position) return seek_seconds(target);
@@ -240,6 +245,7 @@ static void begin_job(void) {
     bool seeks = reach_seconds(target) >= seek_seconds(target);
     double transfer = fmax(0, end - target) / BYTES_PER_SECOND;
     double seconds = (reach_seconds(target) + transfer) * control->slowness;
+    if (!job.is_write) seconds += draw_limp_seconds();
     control->busy_seconds += seconds;
     control->seeks += seeks;
     if (!seeks && !job.is_write && !head.job.is_write) {
@@ -278,6 +284,7 @@ static void acknowledge_writes(void) {
 static void begin_flush(void) {
     double start = fmax(head.free_at, cache.flush_since);
     head.free_at = fmax(start, cache.flush_since + ROTATION_SECONDS * control->slowness);
+    head.free_at += draw_limp_seconds();
     control->busy_seconds += head.free_at - start;
     cache.is_dirty = false;
 }

@@ -52,6 +52,8 @@ class Control(ctypes.Structure):
 
     _fields_ = (
         ("slowness", ctypes.c_double),  # multiplies all durations: 1 is a hard disk, 0 is instant
+        # Reads and flushes take between a tenth of this and all of it longer, whatever the slowness.
+        ("limp_seconds", ctypes.c_double),
         ("stall_until", ctypes.c_double),  # the head does nothing before then
         ("cut_at", ctypes.c_double),  # the power fails then, unless it is 0
         ("busy_seconds", ctypes.c_double),
