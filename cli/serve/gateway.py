@@ -21,6 +21,7 @@ from cluster.base.ids import NodeId
 from cluster.base.lookups import install_resolver
 from cluster.base.supervision import Background, keep_all_running
 from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.erasure.codec import codec_for
 from cluster.layout.encoding import decode_layout
 from cluster.membership.monitor import PeerChanged
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel, GatewayTransport
@@ -51,6 +52,7 @@ from ext.audit.recorder import Recorder
 from s3.http.certificate import PemFiles
 
 _PEERS_SECONDS = 5.0  # to connect to the peers that are up, one of which may just have died
+_DIAL_AHEAD_SECONDS = 1.0  # after which a gateway serves without its connections for shards
 _LAST_MESSAGES_SECONDS = 0.05  # time to flush one-way messages such as LEARN before exiting
 _STOP_NOTICE_SECONDS = 1.0  # how long a gateway that got SIGTERM waits to hear that its node stops
 # The timeouts of forwarded health checks. They are fixed, because a load balancer has its own and needs an answer.
@@ -159,12 +161,24 @@ class _Gateway:
             self._front_end.take_clients(is_wanted=False)
             tune_garbage_collector()
             await self._core.wait_for_peers(_PEERS_SECONDS)
+            await self._prepare_for_shards()
             nursery.start_soon(self._stop_at, signals)
             async with self._front_end.running_extensions(), trio.open_nursery() as clients:
                 await clients.start(self._front_end.serve, self._listeners)
                 self._is_serving.set()
             await self._wait_for_drain()
             await trio.sleep(_LAST_MESSAGES_SECONDS)
+
+    async def _prepare_for_shards(self) -> None:
+        """Loads the erasure code and dials the connections for shards, so that no client has to wait for either."""
+        code = self._core.layout.code
+        codec_for(code.k, code.m)
+        if self._network is None:
+            return
+        with trio.move_on_after(_DIAL_AHEAD_SECONDS):
+            async with trio.open_nursery() as dials:
+                for peer, shards in self._core.count_shards_by_peer().items():
+                    dials.start_soon(self._network.dial_ahead, peer, shards)
 
     def _make_core(
         self, config: Config, transport: GatewayTransport, nursery: trio.Nursery

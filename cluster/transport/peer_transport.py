@@ -345,12 +345,41 @@ class PeerTransport:
 
     # -- dedicated connections
 
+    async def dial_ahead(self, peer: NodeId, count: int) -> None:
+        """Opens the connection for shards to a peer, and up to `count` dedicated ones, before an RPC needs them.
+
+        It ignores failures, because an RPC dials whatever it lacks. The dials go on if this is cancelled.
+        """
+        self._activity.set()
+        with suppress(PeerDownError):
+            address = await self._find_dedicated_address(peer)
+            if address is None:
+                return
+            for _ in range(count):
+                self._start_dedicated_dial(peer, address)
+            while await self._pool.wait_for_dial(peer):
+                pass
+
     async def _add_dedicated(self, peer: NodeId) -> DedicatedStream | None:
         """Dials dedicated connections until one is free, and returns it, or None if the multiplexer must be used.
 
         That is so if shards do not travel over TCP, if the limits allow no further connection, or if the dials take too
         long. Waiting is worthwhile, because the multiplexer limits shards to one window for each round trip, and the
         queries of GETs would queue behind them.
+        """
+        address = await self._find_dedicated_address(peer)
+        if address is None:
+            return None
+        while (stream := self._pool.take(peer)) is None:
+            self._start_dedicated_dial(peer, address)
+            if not await self._pool.wait_for_dial(peer):
+                return None
+        return stream
+
+    async def _find_dedicated_address(self, peer: NodeId) -> str | None:
+        """Returns where to dial dedicated connections, or None if shards do not travel over TCP.
+
+        It first opens the multiplexed connection for shards, on which they depend. Raises PeerDownError.
         """
         if self._links.find((peer, Traffic.SHARDS)) is None:
             await self._dial((peer, Traffic.SHARDS))
@@ -360,12 +389,12 @@ class PeerTransport:
             return None
         if not self._dialler.may_use_tcp:
             return None
-        while (stream := self._pool.take(peer)) is None:
-            if self._pool.begin_dial(peer):
-                self._background.start_soon(self._dial_dedicated, peer, address)
-            if not await self._pool.wait_for_dial(peer):
-                return None
-        return stream
+        return address
+
+    def _start_dedicated_dial(self, peer: NodeId, address: str) -> None:
+        """Dials one dedicated connection in the background, if the limits allow it."""
+        if self._pool.begin_dial(peer):
+            self._background.start_soon(self._dial_dedicated, peer, address)
 
     async def _dial_dedicated(self, peer: NodeId, address: str) -> None:
         """Dials one dedicated connection, and reports the result to the pool."""

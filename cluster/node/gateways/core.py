@@ -5,6 +5,7 @@ decisions come from its own storage process (cluster.node.gateways.group), and s
 pings those only to connect, to exchange a new layout, or while its storage process does not answer.
 """
 
+from collections import Counter
 from functools import partial
 
 import attrs
@@ -95,6 +96,17 @@ class GatewayCore(Coordinator):
     def reaches_peers(self) -> bool:
         """Returns whether this process can use all the nodes that its storage process can."""
         return all(peer.is_up for peer in self._list_needed_peers())
+
+    def count_shards_by_peer(self) -> dict[NodeId, int]:
+        """Returns, for each other node that is up, the most shards of one body that it holds."""
+        most = Counter[NodeId]()
+        for partition in self.layout.representatives:
+            most |= Counter(position.node for position in partition.positions)
+        return {
+            node: count
+            for node, count in most.items()
+            if node != self.me and self.peers.node(node).is_up
+        }
 
     def _list_needed_peers(self) -> list[RemoteNode]:
         up = [node for node, view in self._state.peers.items() if not view.reason]

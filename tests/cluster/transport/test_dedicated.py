@@ -99,6 +99,15 @@ async def test_one_connection_carries_one_rpc_after_another():
 
 
 @in_time
+async def test_streams_use_the_connections_that_were_dialled_ahead():
+    async with open_nodes(prefer="tcp") as nodes:
+        await nodes.one.dial_ahead(TWO, 2)
+        dialled = set(nodes.one._pool._peers[TWO].idle)
+        streams = {await nodes.one.open_stream(TWO, Traffic.SHARDS, LONG) for _ in range(2)}
+        assert streams == dialled
+
+
+@in_time
 async def test_a_process_gives_up_its_connections_without_failing_an_rpc():
     async with open_served() as served:
         await served.write(1)
