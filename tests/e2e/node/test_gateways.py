@@ -358,6 +358,18 @@ def test_the_bytes_of_large_objects_bypass_all_storage_processes(tmp_path):
             assert client.ask("GET", "/some/huge")[2] == body
 
 
+def test_a_new_gateway_needs_no_library_and_no_dial_for_its_first_large_read(tmp_path):
+    with running_cluster(tmp_path, drives=1, erasure="2+1", workers=2) as cluster:
+        first, second, _ = cluster.nodes
+        fill(first, "some")
+        with clients_of_all(second) as clients:
+            (gateway,) = gateways_of(second)
+            assert "libisal" in Path(f"/proc/{gateway}/maps").read_text()
+            connections = tcp_connections(gateway)
+            assert statuses(clients, "GET", f"/some/large-{KEYS[0]}") == {200}
+            assert tcp_connections(gateway) <= connections
+
+
 def test_gateways_serve_a_cluster_through_the_loss_and_the_return_of_a_node(tmp_path):
     with running_cluster(tmp_path, drives=1, erasure="2+1", workers=2) as cluster:
         first, second, third = cluster.nodes
