@@ -1,7 +1,8 @@
 """Measures how much one limping drive of six slows the requests of a single client, in turn with MinIO.
 
-The drives are model disks (tests/disks) that answer at once. Then the first one begins to take 0.2 to 2 seconds for
-each read and each flush. The client is connected to the node of that drive. It needs root.
+Two equal stores run on model disks (tests/disks) that answer at once. In one of them, a disk of the client's node takes
+0.2 to 2 seconds for each read and each flush. They take short turns, so that other programs disturb both alike. It
+needs root.
 """
 
 import contextlib
@@ -29,6 +30,7 @@ from tests.support.e2e.process_usage import OtherWork
 CASES = {"one-node": Shape(), "three-nodes": Shape(nodes=3)}
 _LIMP_SECONDS = 2.0
 _MAX_RATIO = 1.5  # of the median beside the limping drive to that with healthy drives
+_TURN_SECONDS = 0.25
 _LISTED_KEYS = 100
 _SMALL, _LARGE = random.randbytes(4 * KIB), random.randbytes(MIB)
 
@@ -48,7 +50,7 @@ def compare(chosen, pairs, *, with_minio, is_quick):
     samples, others = defaultdict(list), OtherWork()
     for number in pairs:
         for case, server in itertools.product(chosen, servers if number % 2 else servers[::-1]):
-            for request, sample in _measure(server, CASES[case], 5 if is_quick else 15).items():
+            for request, sample in _measure(server, CASES[case], 10 if is_quick else 25).items():
                 samples[case, request, server].append(sample)
                 line = {"case": case, "server": server, "request": request}
                 print(json.dumps(line | attrs.asdict(sample)), flush=True)
@@ -59,35 +61,46 @@ def compare(chosen, pairs, *, with_minio, is_quick):
 
 
 def _measure(server, shape, seconds):
-    """Returns a Sample for each kind of request. The store runs for `seconds` in each of its two conditions."""
+    """Returns a Sample for each kind of request, after two stores have taken turns for `seconds`."""
     with contextlib.ExitStack() as stack:
-        root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        store = SERVERS[server](stack, root, shape)
-        client = stack.enter_context(client_of(store.nodes[0]))
-        client.connection.timeout = 120
-        for number in range(_LISTED_KEYS):
-            _time_request(client, "PUT", f"listed/{number}", _SMALL)
-        healthy = _time_rounds(client, "healthy", seconds)
-        control = store.disks[0].control
+        healthy, limping = _Subject(stack, server, shape), _Subject(stack, server, shape)
+        control = limping.store.disks[0].control
         control.limp_seconds = _LIMP_SECONDS
         stack.callback(setattr, control, "limp_seconds", 0)
-        limping = _time_rounds(client, "limping", seconds)
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            healthy.take_turn()
+            limping.take_turn()
         # A store that has given the drive up would show nothing about a limping one.
-        assert not any("DriveTakenOut" in node.log.read_text() for node in store.nodes)
-    return {request: Sample(healthy[request], limping[request]) for request in healthy}
+        assert not any("DriveTakenOut" in node.log.read_text() for node in limping.store.nodes)
+    return {
+        request: Sample(healthy.median_ms(request), limping.median_ms(request))
+        for request in healthy.durations
+    }
 
 
-def _time_rounds(client, prefix, seconds):
-    """Sends the kinds of requests in turn, for `seconds` but at least three times. Returns their medians in ms.
+class _Subject:
+    """A new store with its client, and the seconds that each kind of request has taken."""
 
-    Each read follows a write, which a limping drive has yet to make durable.
-    """
-    durations = defaultdict(list)
-    deadline = time.monotonic() + seconds
-    for number in itertools.count():
-        if number >= 3 and time.monotonic() >= deadline:
-            break
-        key = f"{prefix}/{number}"
+    def __init__(self, stack, server, shape):
+        root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        self.store = SERVERS[server](stack, root, shape)
+        self.durations = defaultdict(list)
+        self._numbers = itertools.count()
+        self._client = stack.enter_context(client_of(self.store.nodes[0]))
+        self._client.connection.timeout = 120
+        for number in range(_LISTED_KEYS):
+            _time_request(self._client, "PUT", f"listed/{number}", _SMALL)
+
+    def take_turn(self):
+        """Sends rounds of requests for _TURN_SECONDS, or a single one if that takes longer."""
+        deadline = time.monotonic() + _TURN_SECONDS
+        while time.monotonic() < deadline:
+            self._send_round(f"new/{next(self._numbers)}")
+            time.sleep(0.05)  # the model disks are in memory, which the objects must not fill
+
+    def _send_round(self, key):
+        """Each read follows a write, which a limping drive has yet to make durable."""
         requests = {
             "PUT 4 KiB": ("PUT", key, _SMALL),
             "GET 4 KiB": ("GET", key),
@@ -96,9 +109,11 @@ def _time_rounds(client, prefix, seconds):
             "PUT 1 MiB": ("PUT", f"{key}-large", _LARGE),
         }
         for name, request in requests.items():
-            durations[name].append(_time_request(client, *request))
-        time.sleep(0.05)  # the model disks are in memory, which the large objects must not fill
-    return {name: 1e3 * statistics.median(values) for name, values in durations.items()}
+            self.durations[name].append(_time_request(self._client, *request))
+
+    def median_ms(self, request):
+        """Returns the median duration of one kind of request."""
+        return 1e3 * statistics.median(self.durations[request])
 
 
 def _time_request(client, method, key, body=b"", query=""):
