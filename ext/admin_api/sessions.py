@@ -76,8 +76,13 @@ class SessionRoutes:
                 self._attempts.refund(limited, head.remote)
                 raise
             if credential is None and not form.access_key:
-                # If this raises, the attempt still counts, because it has ruled out a secret key.
-                credential = await self._verify_password(form, head.remote)
+                try:
+                    credential = await self._verify_password(form, head.remote)
+                except Exception:
+                    # A secret key was ruled out, which counts against the name. An outage must not lock out the
+                    # address, from which an operator may need to sign in with the root key.
+                    self._attempts.refund_address(head.remote)
+                    raise
             if credential is None:
                 raise AdminError(401, "the name or the secret is wrong, or the user is disabled")
             self._attempts.succeed(limited, head.remote)

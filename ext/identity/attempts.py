@@ -42,18 +42,23 @@ class SignInAttempts:
 
     def refund(self, name: str, address: str) -> None:
         """Takes back an attempt whose secret was right, or was not checked."""
-        keys = [("address", address_group(address))]
+        self.refund_address(address)
         pair = _pair(name, address)
         if self._counted.get(pair):
             self._counted[pair] -= 1
-            keys.append(("name", name))
-        for key in keys:
-            self._table.times[self._table.find_slot(hash(key))] -= SECONDS_PER_ATTEMPT
+            self._take_back(("name", name))
+
+    def refund_address(self, address: str) -> None:
+        """Takes back an attempt from the limit of its address, and leaves it in that of its name."""
+        self._take_back(("address", address_group(address)))
 
     def succeed(self, name: str, address: str) -> None:
         """Takes back an attempt, and exempts its address from the limit of the name."""
         self.refund(name, address)
         _put_last(self._familiar, _pair(name, address), None)
+
+    def _take_back(self, key: tuple[str, str]) -> None:
+        self._table.times[self._table.find_slot(hash(key))] -= SECONDS_PER_ATTEMPT
 
     def _slots(self, name: str, address: str) -> list[tuple[int, int]]:
         limits = [(("address", address_group(address)), ADDRESS_BURST)]

@@ -7,7 +7,16 @@ from functools import partial
 import pytest
 
 from cli import exits
-from tests.support.e2e.callers import as_root, change, run_storectl, signed_in, with_token
+from ext.identity.attempts import ADDRESS_BURST
+from tests.support.e2e.callers import (
+    CONSOLE,
+    as_root,
+    change,
+    connect,
+    run_storectl,
+    signed_in,
+    with_token,
+)
 from tests.support.e2e.cluster import Place, running_cluster
 from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import NO_RESERVE, lose_directory
@@ -29,6 +38,9 @@ def test_an_operator_needs_nothing_but_one_endpoint(tmp_path):
         third.kill()
         first.kill()
         first.start()  # it has never seen the tokens
+        form = {"user": "ann", "password": "it cannot be checked now"}
+        for _ in range(ADDRESS_BURST + 1):  # which must not lock out the root user below
+            assert connect(first).post("/session", json=form, headers=CONSOLE).status_code == 503
         for client in (with_token(first, token), as_root(first), signed_in(first)):
             assert client.get("/cluster/status").json()["has_quorum"] is False
             assert client.get(f"{first.admin_url}/metrics").status_code == 200
