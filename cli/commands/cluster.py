@@ -197,7 +197,7 @@ def config_check(config_file: Path | None) -> None:
     refuse_remote("it reads the settings on this machine")
     try:
         config = load_config(config_file, os.environ, {}, _warn_of_removed_setting)
-        for unknown in find_unknown_variables(os.environ, config):
+        for unknown in find_unknown_variables(os.environ):
             print_warning(unknown.describe())
         _ = config.address
         if config.drives:

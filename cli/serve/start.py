@@ -167,7 +167,7 @@ def _load_settings(
         lambda: launch.adjust(load_config(config_file, os.environ, flags, removed.add))
     )
     _log_events(settings.current, *map(SettingRemoved, removed))
-    _log_events(settings.current, *find_unknown_variables(os.environ, settings.current))
+    _log_events(settings.current, *find_unknown_variables(os.environ))
     return settings
 
 

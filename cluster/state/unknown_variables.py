@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from cluster.state.config import ENVIRONMENT_PREFIX, Config, describe_settings, variable_of_setting
+from cluster.state.config import ENVIRONMENT_PREFIX, describe_settings, variable_of_setting
 
 # These are without the prefix. A node often inherits those of other programs from its shell.
 _OTHER_NAMES = (
@@ -58,17 +58,14 @@ class VariableUnknown(msgspec.Struct, frozen=True):
         return f"the variable {self.variable} is unknown, and {self.advice}"
 
 
-def find_unknown_variables(environment: Mapping[str, str], config: Config) -> list[VariableUnknown]:
-    """Returns an event for each unknown variable. An extension may have its own, which begin with its name."""
+def find_unknown_variables(environment: Mapping[str, str]) -> list[VariableUnknown]:
+    """Returns an event for each unknown variable."""
     settings = [variable_of_setting(name) for name, _, _ in describe_settings()]
     known = [*(name.removeprefix(ENVIRONMENT_PREFIX) for name in settings), *_OTHER_NAMES]
-    of_extensions = tuple(
-        variable_of_setting(f"{name}.").replace("-", "_") for name in config.extensions
-    )
     unknown = []
     for variable, value in sorted(environment.items()):
         name = variable.removeprefix(ENVIRONMENT_PREFIX)
-        if name == variable or name in known or variable.startswith(of_extensions):
+        if name == variable or name in known:
             continue
         if not _is_service_link(variable, value):
             unknown.append(VariableUnknown(variable, _advise(name, known)))

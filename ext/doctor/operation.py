@@ -108,7 +108,7 @@ async def _examine(node: Node, config: Config) -> Diagnosis:
 
     machine = await trio.to_thread.run_sync(examine_machine, abandon_on_cancel=True)
     findings = [*machine.findings, *await _check_audit_log(node)]
-    unknown = find_unknown_variables(os.environ, config)
+    unknown = find_unknown_variables(os.environ)
     findings += [CheckResult("nodes", "warning", variable.describe()) for variable in unknown]
     findings += await examine_disks(node)
     findings += check_storage_load(await collector_of(node).read_storage_load())

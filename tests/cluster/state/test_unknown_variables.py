@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from cluster.state.config import Config
 from cluster.state.unknown_variables import find_unknown_variables
 from tests.support.checkout import ROOT
 
@@ -18,18 +17,19 @@ from tests.support.checkout import ROOT
         ("STORECTL_NODE_EXTENSION", "STORECTL_NODE_EXTENSIONS?"),
         ("STORECTL_ROOT_SECRET", "STORECTL_ROOT_SECRET_KEY?"),
         ("STORECTL_EXT_MINIO_LENIENT", "configuration file"),
+        ("STORECTL_MINIO_LENIENT", "no effect"),
         ("STORECTL_PORT", "no effect"),
         ("STORECTL_XYZZY", "config show"),
     ],
 )
 def test_an_unknown_variable_is_reported_without_its_value(variable, advice):
-    (unknown,) = find_unknown_variables({variable: "a secret"}, Config())
+    (unknown,) = find_unknown_variables({variable: "a secret"})
     assert unknown.variable == variable
     assert advice in unknown.advice
     assert "a secret" not in unknown.describe()
 
 
-def test_the_variables_of_kubernetes_and_of_extensions_are_not_reported():
+def test_the_variables_of_kubernetes_are_not_reported():
     environment = {
         "PATH": "/bin",
         "STORECTL_SERVICE_HOST": "10.0.0.1",
@@ -39,9 +39,8 @@ def test_the_variables_of_kubernetes_and_of_extensions_are_not_reported():
         "STORECTL_PORT_9000_TCP": "tcp://10.0.0.1:9000",
         "STORECTL_ADMIN_PORT": "tcp://10.0.0.2:9001",
         "STORECTL_ADMIN_PORT_9001_TCP_ADDR": "10.0.0.2",
-        "STORECTL_VIRUS_SCAN_URL": "http://scanner",
     }
-    assert find_unknown_variables(environment, Config(extensions=("virus-scan",))) == []
+    assert find_unknown_variables(environment) == []
 
 
 def test_every_variable_that_the_project_names_is_known():
@@ -54,4 +53,4 @@ def test_every_variable_that_the_project_names_is_known():
     ]
     text = "\n".join(path.read_text() for path in files)
     names = set(re.findall(r"\bSTORECTL_\w*[A-Z0-9]\b", text)) - {"STORECTL_COMMAND"}  # a constant
-    assert find_unknown_variables(dict.fromkeys(names, ""), Config()) == []
+    assert find_unknown_variables(dict.fromkeys(names, "")) == []
