@@ -38,7 +38,7 @@ async def update_labels(
     Labels restrict nothing, so they are dropped if the caller may not store them, or if they exceed the limits of tags.
     Raises AdminError if the store is unavailable.
     """
-    given = dict(zip(_FIELDS, (name, description), strict=True))
+    given = dict(zip(_FIELDS, map(_printable, (name, description)), strict=True))
     try:
         # The tags are read first, so that those of a key which is being created are not taken for obsolete.
         stored = {tag for tag in await read_user_tags(call, user) if tag.startswith(_PREFIX)}
@@ -56,6 +56,11 @@ async def update_labels(
     except AdminError as error:
         if error.status >= 500:
             raise
+
+
+def _printable(text: str) -> str:
+    """Replaces the characters that a tag cannot hold, such as line breaks, by spaces."""
+    return "".join(character if character.isprintable() else " " for character in text)
 
 
 def _tag_name(key: iam.AccessKeyInfo, field: str) -> str:

@@ -65,7 +65,7 @@ root.add_service_account(
 )
 assert json.loads(root.get_service_account("lasting"))["expiration"] == "9999-12-31T23:59:59Z"
 assert json.loads(root.get_service_account("of-root"))["expiration"] is None
-root.update_service_account(access_key="lasting", name="backup", description="Runs at night")
+root.update_service_account(access_key="lasting", name="backup", description="Runs\nat night")
 lasting = json.loads(root.get_service_account("lasting"))
 assert (lasting["name"], lasting["description"]) == ("backup", "Runs at night")
 assert json.loads(root.get_service_account("of-root"))["name"] == ""
