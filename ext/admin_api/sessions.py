@@ -63,8 +63,8 @@ class SessionRoutes:
         audit = audit_of(request)
         audit.action = form.action()
         audit.caller = stranger
-        limited = f"{kind}/{name}"  # an access key has one limit, in whichever field it is given
-        if wait := self._attempts.begin(limited, head.remote, trio.current_time()):
+        # An access key has one limit, in whichever field it is given, and whichever kind of user is claimed.
+        if wait := self._attempts.begin(name, head.remote, trio.current_time()):
             seconds = math.ceil(wait)
             error = {"error": f"too many attempts have failed: try again in {seconds} seconds"}
             return json_response(error, 429, {"retry-after": str(seconds)})
@@ -73,7 +73,7 @@ class SessionRoutes:
             try:
                 credential = await self._verify_key_pair(form)
             except Exception:  # the secret was not checked
-                self._attempts.refund(limited, head.remote)
+                self._attempts.refund(name, head.remote)
                 raise
             if credential is None and not form.access_key:
                 try:
@@ -85,7 +85,7 @@ class SessionRoutes:
                     raise
             if credential is None:
                 raise AdminError(401, "the name or the secret is wrong, or the user is disabled")
-            self._attempts.succeed(limited, head.remote)
+            self._attempts.succeed(name, head.remote)
             caller = await self._authenticator.verify_bearer(
                 request, credential.bearer, without_quorum=True
             )

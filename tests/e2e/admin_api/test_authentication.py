@@ -224,14 +224,15 @@ def test_a_key_pair_signs_in_as_a_user_and_a_password(node, is_ldap):
 
 
 def test_a_key_has_one_limit_in_whichever_field_it_is_given(node):
-    def guess(field, number):
+    def guess(field, number, **more):
         secret = "password" if field == "user" else "secret_key"
         headers = CONSOLE | {"X-Forwarded-For": f"10.0.1.{number}"}
-        form = {field: "guessed", secret: "a guess"}
+        form = {field: "guessed", secret: "a guess", **more}
         return connect(node).post("/session", json=form, headers=headers).status_code
 
     assert {guess("access_key", number) for number in range(NAME_BURST)} == {401}
     assert guess("user", NAME_BURST) == 429
+    assert guess("user", NAME_BURST, is_ldap=True) == 429
 
 
 def test_a_stolen_session_cannot_guess_the_password_of_its_user(node):
