@@ -229,12 +229,16 @@ async def scenario(rng, trace):
         trace.log("shape", world.shape, world.profile, world.links, *world.extremes.turned)
         with world.extremes.applied(), replaced(assignment, "POSITIONS_PER_DISK", lambda _: 2):
             await world.prepare_pods()
-            async with trio.open_nursery() as tool:
-                tool.start_soon(world.replace_all)
-                tool.start_soon(world.keep_working)
-                await world.run_workload(
-                    world.chaos, world.collect, world.check_periodically, world.watch_still
-                )
+            async with trio.open_nursery() as collector:
+                async with trio.open_nursery() as tool:
+                    tool.start_soon(world.replace_all)
+                    tool.start_soon(world.keep_working)
+                    await world.run_workload(
+                        world.chaos, world.collect, world.check_periodically, world.watch_still
+                    )
+                    # The gate also waits for hints that only the removal of a deleted bucket's rows drops.
+                    collector.start_soon(world.collect)
+                collector.cancel_scope.cancel()
             await world.wait_converged()
             store = world.processes[world.pick()].store
             await with_retries(partial(world.check_static_bucket, store, STILL))
