@@ -15,6 +15,9 @@ MAX_ANONYMOUS_CALLS = 64  # of the standard services, each of which can hold one
 _CALL_BYTES = 5 << 20
 _CALLS_SHARE = 1 / 4
 _MAX_STREAMS = 16
+# The ended calls that a connection may have, as a multiple of its streams. They are freed late while threads are being
+# started, and with a factor of 1 or 2, the library then refused calls of the first burst.
+ENDED_STREAMS_FACTOR = 4
 
 
 @attrs.frozen(kw_only=True)
@@ -23,8 +26,8 @@ class GrpcLimits:
 
     Attributes:
         calls: The calls with a token.
-        streams: The calls on one connection. A client holds further ones back. As many again may have ended, and
-            still hold their memory.
+        streams: The calls on one connection. A client holds further ones back. ENDED_STREAMS_FACTOR times as many
+            may have ended, and still hold their memory.
     """
 
     calls: int

@@ -16,7 +16,13 @@ from cluster.base.supervision import run_isolated
 from cluster.state.config import Config
 from ext.grpc.calls import CallStatus, GrpcCall
 from ext.grpc.exchange import GrpcExchange, decode_message, status_of_error
-from ext.grpc.limits import MAX_ANONYMOUS_CALLS, MAX_CONNECTIONS, WINDOW_BYTES, GrpcLimits
+from ext.grpc.limits import (
+    ENDED_STREAMS_FACTOR,
+    MAX_ANONYMOUS_CALLS,
+    MAX_CONNECTIONS,
+    WINDOW_BYTES,
+    GrpcLimits,
+)
 from ext.grpc.meters import GRPC_CALLS, GRPC_CALLS_IN_FLIGHT
 from ext.grpc.objects import OBJECT_METHODS
 from ext.grpc.schema import OBJECTS_SERVICE, PROTO
@@ -228,7 +234,7 @@ def _options(config: Config, limits: GrpcLimits) -> list[tuple[str, int]]:
         ("grpc.max_allowed_incoming_connections", MAX_CONNECTIONS),
         ("grpc.max_concurrent_streams", limits.streams),
         # Without it, the library refuses a call that replaces one which has ended, but is not freed yet.
-        ("grpc.http2.max_deallocating_streams", limits.streams),
+        ("grpc.http2.max_deallocating_streams", ENDED_STREAMS_FACTOR * limits.streams),
         ("grpc.server_handshake_timeout_ms", _milliseconds(config.head_seconds)),
         ("grpc.max_connection_idle_ms", _milliseconds(config.idle_seconds)),
         ("grpc.keepalive_time_ms", _milliseconds(config.idle_seconds)),
