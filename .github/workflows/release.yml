@@ -12,6 +12,21 @@ permissions:
   contents: read
 
 jobs:
+  audit:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.11"}
+      - run: pip install pip-audit uv
+      - name: Check the pinned dependencies for known vulnerabilities
+        run: pip-audit --strict --disable-pip --requirement deploy/requirements.txt
+      - name: Check the lowest versions that the package allows
+        run: |
+          uv pip compile --quiet --all-extras --resolution lowest-direct --generate-hashes pyproject.toml -o lowest.txt
+          pip-audit --strict --disable-pip --requirement lowest.txt
+
   packages:
     strategy:
       matrix:
@@ -53,7 +68,7 @@ jobs:
 
   publish:
     if: github.event_name == 'push'
-    needs: packages
+    needs: [audit, packages]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
