@@ -32,6 +32,7 @@ from tests.support.load.switch import Switch, open_switch
 from tests.support.minio.cluster import running_minio_cluster
 
 MAX_RATIO = 2  # of the bystander's time to its time on MinIO
+HARMLESS_GET_SECONDS = 0.5  # below this, the ratio of two single delays is only noise
 _HEAD_START_SECONDS = 3  # of the hostile caller
 _WARMING_CLIENTS = 4  # so that each worker has loaded its modules, and has connected to its peers
 _KEYS = "application", "application-secret"
@@ -87,7 +88,7 @@ class Comparison:
     def find_problems(self) -> list[str]:
         """Returns the promises that storectl has broken."""
         problems = [f"{count} {kind}" for kind, count in sorted(self.ours.failures.items())]
-        if self.get_ratio > MAX_RATIO:
+        if self.get_ratio > MAX_RATIO and self.ours.longest_get_seconds > HARMLESS_GET_SECONDS:
             problems.append("slow GET")
         if self.upload_ratio > MAX_RATIO:
             problems.append("slow upload")

@@ -7,6 +7,9 @@ import attrs
 from tests.support.load.clients import KIB, MIB
 
 LINK, DISK, CPU = "link", "disk", "cpu"
+AT_SLOW_MACHINE = (
+    " at the slow machine"  # follows the kind of a failure of that machine's own clients
+)
 _FACTORS = {"full": (1,), LINK: (2, 10, 100), DISK: (2, 10, 100), CPU: (2, 10, 100), "all": (2, 10)}
 _SLOW_PARTS = {
     "full": (),
@@ -32,6 +35,13 @@ class Cell:
     def slow_machine(self) -> int | None:
         """The number of the machine that is slower than the others."""
         return None if self.kind in {"full", "all"} else self.machines - 1
+
+    @property
+    def allowed_failures(self) -> set[str]:
+        """The kinds of failures that break no promise. A machine with 1 % of a core cannot serve its own clients."""
+        if self.kind == CPU and self.factor == 100:
+            return {TimeoutError.__name__ + AT_SLOW_MACHINE}
+        return set()
 
     @property
     def sizes(self) -> list[int]:
@@ -80,7 +90,7 @@ def find_problems(cell: Cell, result: Result) -> list[str]:
     slow_machines = set(range(cell.machines)) if cell.kind == "all" else {cell.slow_machine}
     checks = {
         "objects lost": result.lost,
-        "requests failed": result.failures,
+        "requests failed": result.failures.keys() - cell.allowed_failures,
         "no progress": not result.mib_per_second,
         "no status": not result.has_status,
         "wrong machine named": result.named.keys() - slow_machines,

@@ -15,7 +15,7 @@ from cli.client import send_request
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.nodes import CheckNodeStop, ListNodes
 from cluster.admin.api.status import ClusterStatus, GetClusterStatus
-from tests.load.cells import CPU, DISK, LINK, Cell, Result
+from tests.load.cells import AT_SLOW_MACHINE, CPU, DISK, LINK, Cell, Result
 from tests.load.throttle import throttled
 from tests.support.disks.disk import GIB, Disk, mounted_disk
 from tests.support.e2e.node import NodeProcess
@@ -77,7 +77,7 @@ def run_cell(cell: Cell, root: Path, seconds: float, source: Path | None) -> Res
     return Result(
         mib_per_second=count_bytes(replies) / MIB / elapsed,
         failures=Counter(
-            reply.outcome + " at the slow machine" * (reply.node == cell.slow_machine)
+            reply.outcome + AT_SLOW_MACHINE * (reply.node == cell.slow_machine)
             for reply in replies
             if reply.outcome not in {OK, SLOW_DOWN}
         ),

@@ -4,7 +4,7 @@ import attrs
 import pytest
 
 from tests.load.bystander import BYSTANDER_CELLS, Comparison, Service
-from tests.load.cells import CPU, DISK, LINK, Cell, Result, find_problems
+from tests.load.cells import AT_SLOW_MACHINE, CPU, DISK, LINK, Cell, Result, find_problems
 from tests.load.page import (
     BYSTANDER_HEADER,
     HEADER,
@@ -52,10 +52,33 @@ def test_the_verdict(changes, problems):
 
 
 @pytest.mark.parametrize(
+    ("cell", "failure", "problems"),
+    [
+        (Cell(3, CPU, 100), "TimeoutError" + AT_SLOW_MACHINE, []),
+        (Cell(3, CPU, 100), "TimeoutError", ["requests failed"]),
+        (Cell(3, CPU, 100), "InternalError" + AT_SLOW_MACHINE, ["requests failed"]),
+        (Cell(3, CPU, 10), "TimeoutError" + AT_SLOW_MACHINE, ["requests failed"]),
+        (Cell(3, LINK, 100), "TimeoutError" + AT_SLOW_MACHINE, ["requests failed"]),
+    ],
+)
+def test_only_the_clients_of_a_machine_with_almost_no_cpu_may_time_out(cell, failure, problems):
+    assert find_problems(cell, attrs.evolve(GOOD, failures={failure: 1})) == problems
+
+
+@pytest.mark.parametrize(
+    ("our_seconds", "minio_seconds", "problems"),
+    [(0.5, 0.1, []), (0.51, 0.1, ["slow GET"]), (2, 1, []), (2.1, 1, ["slow GET"])],
+)
+def test_the_verdict_on_the_longest_get(our_seconds, minio_seconds, problems):
+    ours = attrs.evolve(SERVED, longest_get_seconds=our_seconds)
+    minio = attrs.evolve(SERVED, longest_get_seconds=minio_seconds)
+    assert Comparison(ours, minio).find_problems() == problems
+
+
+@pytest.mark.parametrize(
     ("changes", "problems"),
     [
-        ({"longest_get_seconds": 0.2, "longest_upload_seconds": 4}, []),
-        ({"longest_get_seconds": 0.21}, ["slow GET"]),
+        ({"longest_upload_seconds": 4}, []),
         ({"longest_upload_seconds": 4.1}, ["slow upload"]),
         ({"failures": {"SlowDown": 2}}, ["2 SlowDown"]),
     ],
