@@ -14,7 +14,7 @@ from tests.support.e2e.identical_nodes import SECRET, share
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.tier.processes import ask, run
 from tests.support.upgrade.frozen_stores import unpack_frozen_store
-from tests.support.upgrade.release import check_out_release
+from tests.support.upgrade.release import CANDIDATE, RELEASE, check_out_release
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -24,6 +24,12 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 def release(tmp_path_factory):
     """A checkout of the previous release."""
     return check_out_release(tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(params=[RELEASE, CANDIDATE])
+def earlier_version(request, tmp_path_factory):
+    """A checkout of each version from which users upgrade."""
+    return check_out_release(tmp_path_factory.mktemp("release"), request.param)
 
 
 def install(cluster, ledger, node, source=None):
@@ -38,14 +44,15 @@ def install(cluster, ledger, node, source=None):
     ledger.wait_for_progress()
 
 
-def test_an_upgrade_that_is_undone_once_fails_no_request(tmp_path, release):
+def test_an_upgrade_that_is_undone_once_fails_no_request(tmp_path, earlier_version):
+    place = Place(source=earlier_version)
     with (
-        running_cluster(tmp_path, workers=2, place_of=lambda _: Place(source=release)) as cluster,
+        running_cluster(tmp_path, workers=2, place_of=lambda _: place) as cluster,
         filled_ledger(cluster.nodes) as ledger,
     ):
         first, *others = cluster.nodes
         with ledger.working():
-            for source in None, release, None:
+            for source in None, earlier_version, None:
                 for node in cluster.nodes:
                     install(cluster, ledger, node, source)
                     ledger.check()
@@ -62,9 +69,9 @@ def test_an_upgrade_that_is_undone_once_fails_no_request(tmp_path, release):
         ledger.check()
 
 
-def test_each_version_reads_what_the_other_wrote_under_load(tmp_path, release):
+def test_each_version_reads_what_the_other_wrote_under_load(tmp_path, earlier_version):
     def place_of(number):
-        return Place(source=release if number else None)
+        return Place(source=earlier_version if number else None)
 
     with (
         running_cluster(tmp_path, place_of=place_of) as cluster,

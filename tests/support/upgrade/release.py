@@ -1,4 +1,4 @@
-"""Provides the source of the previous release."""
+"""Provides the source of the previous release, and of the release candidate that followed it."""
 
 import subprocess
 from pathlib import Path
@@ -8,13 +8,12 @@ import pytest
 from tests.support.checkout import ROOT
 
 RELEASE = "352f161f"  # the commit of 1.3.0
+CANDIDATE = "4ac57a30"  # the commit of 2.0.0rc1
 
 
-def check_out_release(directory: Path) -> Path:
-    """Unpacks the previous release into a directory, and returns that. Skips the test if Git lacks the commit."""
-    archive = subprocess.run(
-        ["git", "archive", RELEASE], cwd=ROOT, capture_output=True, check=False
-    )
+def check_out_release(directory: Path, commit: str = RELEASE) -> Path:
+    """Unpacks an earlier version into a directory, and returns that. Skips the test if Git lacks the commit."""
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
     if archive.returncode:
         pytest.skip("this checkout lacks the history of the repository")
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
