@@ -2,6 +2,8 @@
 
 A proof or a test that has passed on the present product code is skipped, so an interrupted run can simply be started
 again. The exit status is 0 if all chosen proofs have passed. Some need root, and all need the machine to themselves.
+
+A change of the product outdates all results. With --carry, those that it cannot affect stay valid.
 """
 
 import argparse
@@ -12,11 +14,13 @@ import sys
 import time
 from pathlib import Path
 
+import msgspec
+
 from tests.proofs.progress import VARIABLE, Progress
-from tests.proofs.record import Record, Result
+from tests.proofs.record import Carry, Record, Result
 
 LOGS = Path(".cache/proofs")
-# The arguments of make. The short ones come first, because a fix of the product outdates all earlier results.
+# The arguments of make. The short ones come first, because a fix of the product can outdate earlier results.
 PROOFS = {
     "upgrade": ["long", "WORKERS=0", "CASES=test_previous_release"],
     "postgres": ["postgres"],
@@ -37,17 +41,52 @@ _SELECTORS = {"MAKEFLAGS", "CASES", "EFFORT", "MINUTES", "SOURCE", "TARGET", "PY
 def main() -> int:
     """Runs the proofs in the working directory, and returns the exit status."""
     parser = argparse.ArgumentParser(prog="python -m tests.proofs", description=__doc__)
-    parser.add_argument("--show", action="store_true", help="only show the recorded results")
-    parser.add_argument("names", nargs="*", default=list(PROOFS), help=" ".join(PROOFS))
+    action = parser.add_mutually_exclusive_group()
+    action.add_argument("--show", action="store_true", help="only show the recorded results")
+    action.add_argument(
+        "--carry", metavar="REASON", help="record why the changes cannot affect the named proofs"
+    )
+    parser.add_argument("names", nargs="*", help=" ".join(PROOFS))
     options = parser.parse_args()
-    if unknown := [name for name in options.names if name not in PROOFS]:
+    if options.carry is not None and not (options.carry.strip() and options.names):
+        parser.error("--carry needs a reason, and the names of the proofs")
+    names = options.names or list(PROOFS)
+    if unknown := [name for name in names if name not in PROOFS]:
         parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(PROOFS)}")
     record = Record(Path())
-    if not options.show:
-        _run_missing(record, options.names)
+    if options.carry:
+        for name in names:
+            _carry(record, name, options.carry)
+    elif not options.show:
+        _run_missing(record, names)
     for name in PROOFS:
         print(_describe(record, name))
-    return int(any(record.state_of(name) != "passed" for name in options.names))
+    return int(any(record.state_of(name) != "passed" for name in names))
+
+
+def _carry(record: Record, name: str, reason: str) -> None:
+    """Makes an outdated result hold for the checkout. A failed proof then repeats only what has not passed."""
+    commit = _find_commit(record)
+    if (state := record.state_of(name)) != "outdated":
+        sys.exit(f"only an outdated result can be carried over, and that of {name} is: {state}")
+    result = record.results[name]
+    if name == "sim" and record.has_changed(result.commit, "cluster"):
+        sys.exit("sim must run again after every change of cluster/")
+    carry = Carry(result.commits[-1], commit, reason)
+    record.add(name, msgspec.structs.replace(result, carries=(*result.carries, carry)))
+    progress = _progress_of(name)
+    if progress.read("commit").intersection(result.commits):
+        progress.carry_to(commit)
+
+
+def _find_commit(record: Record) -> str:
+    if (commit := record.find_commit()) is None:
+        sys.exit("a result must belong to a commit; commit your changes first")
+    return commit
+
+
+def _progress_of(name: str) -> Progress:
+    return Progress(LOGS.absolute() / f"{name}.progress")
 
 
 def _run_missing(record: Record, names: list[str]) -> None:
@@ -64,9 +103,8 @@ def _run_missing(record: Record, names: list[str]) -> None:
 
 
 def _run(record: Record, name: str) -> Result:
-    if (commit := record.find_commit()) is None:
-        sys.exit("a result must belong to a commit; commit your changes first")
-    progress = Progress(LOGS.absolute() / f"{name}.progress")
+    commit = _find_commit(record)
+    progress = _progress_of(name)
     if not any(map(record.has_same_product, progress.read("commit"))):
         progress.begin(commit)
     environment = {key: value for key, value in os.environ.items() if key not in _SELECTORS}
@@ -85,11 +123,13 @@ def _run(record: Record, name: str) -> Result:
         sys.exit(f"the checkout has changed while {name} ran, so its result is not recorded")
     minutes = (time.monotonic() - began) / 60
     failures = progress.read("failed") or ({commit} if status else set())
+    carries = ()
     if record.state_of(name) == "failed":
         earlier = record.results[name]
+        carries = earlier.carries
         minutes, failures = minutes + earlier.minutes, failures.union(earlier.failures)
     date = time.strftime("%Y-%m-%d")
-    return Result(commit, status == 0, date, round(minutes, 1), tuple(sorted(failures)))
+    return Result(commit, status == 0, date, round(minutes, 1), tuple(sorted(failures)), carries)
 
 
 def _describe(record: Record, name: str) -> str:
@@ -97,6 +137,8 @@ def _describe(record: Record, name: str) -> str:
     if result := record.results.get(name):
         line = f"{line:22}{result.commit}  {result.date}  {result.minutes:g} minutes"
         line += "".join(f"\n{'':12}has failed: {failure}" for failure in result.failures)
+        for carry in result.carries:
+            line += f"\n{'':12}carried from {carry.since} to {carry.until}: {carry.reason}"
     return line
 
 

@@ -6,16 +6,26 @@ from pathlib import Path
 import msgspec
 
 RESULTS = Path("tests/proofs/results.json")
-# What users get. A result holds until one of these changes in more than the version number.
+# What users get. A result holds until one of these changes in more than the version number, unless it is carried over.
 _PRODUCT = "cli", "cluster", "deploy", "ext", "s3", "storectl", "pyproject.toml", "requirements.txt"
 _VERSION_LINE = "^__version__ = "
 _WRITTEN_BY_PROOFS = RESULTS, "docs"
+
+
+class Carry(msgspec.Struct, frozen=True):
+    """Somebody's judgement that the changes between two commits cannot affect a proof."""
+
+    since: str
+    until: str
+    reason: str
 
 
 class Result(msgspec.Struct, frozen=True, omit_defaults=True):
     """The latest complete run of one proof.
 
     Attributes:
+        commit: The commit that the run has seen.
+        carries: The changes of the product for which the proof was not repeated, oldest first.
         minutes: The time of all complete runs on this product code.
         failures: The tests that have failed on this product code, even if they passed later, and the commits of the
             runs that failed without naming a test.
@@ -26,6 +36,12 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True):
     date: str
     minutes: float
     failures: tuple[str, ...] = ()
+    carries: tuple[Carry, ...] = ()
+
+    @property
+    def commits(self) -> list[str]:
+        """The commits for which the result holds."""
+        return [self.commit, *(carry.until for carry in self.carries)]
 
 
 class Record:
@@ -47,14 +63,18 @@ class Record:
         """Returns "passed", "failed", "not run", or "outdated" if the product has changed since the run."""
         if (result := self.results.get(name)) is None:
             return "not run"
-        if not self.has_same_product(result.commit):
+        if not any(map(self.has_same_product, result.commits)):
             return "outdated"
         return "passed" if result.passed else "failed"
 
     def has_same_product(self, commit: str) -> bool:
         """Returns whether a commit has the product code of the checkout. It has not if it is gone after a rebase."""
-        changes = self._git("diff", f"-I{_VERSION_LINE}", commit, "--", *_PRODUCT)
-        return not (changes.returncode or changes.stdout)
+        return not self.has_changed(commit, *_PRODUCT)
+
+    def has_changed(self, commit: str, *paths: str) -> bool:
+        """Returns whether any of the paths has changed since a commit in more than the version number."""
+        changes = self._git("diff", f"-I{_VERSION_LINE}", commit, "--", *paths)
+        return bool(changes.returncode or changes.stdout)
 
     def find_commit(self) -> str | None:
         """Returns the commit that a proof would test now, or None if there are uncommitted changes."""

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.proofs.record import RESULTS, Record
+from tests.proofs.record import RESULTS, Carry, Record
 from tests.support.checkout import ROOT
 
 MAKEFILE = """\
@@ -90,6 +90,42 @@ def test_a_result_holds_until_the_product_changes_in_more_than_its_version(check
     assert Record(checkout).state_of("sim") == "passed"
     commit(checkout, {"cluster/base/version.py": '__version__ = "1"\nimport trio\n'})
     assert Record(checkout).state_of("sim") == "outdated"
+
+
+def test_a_result_is_carried_over_a_change_only_with_a_reason_and_by_name(checkout):
+    assert prove(checkout, "--carry=It is harmless.", "chaos") == (1, [])  # it has never run
+    prove(checkout, "sim", "chaos")
+    seen = Record(checkout).results["chaos"].commit
+    commit(checkout, {"cli/help.py": "import click"})
+    assert prove(checkout, "--carry=", "chaos") == prove(checkout, "--carry=Only help.") == (2, [])
+    assert prove(checkout, "--carry=Only help.", "chaos") == (0, [])
+    assert prove(checkout, "sim", "chaos") == (0, ["sim"])
+    record = Record(checkout)
+    assert record.results["chaos"].commit == seen
+    assert record.results["chaos"].carries == (Carry(seen, record.find_commit(), "Only help."),)
+    commit(checkout, {"cli/help.py": "import rich"})
+    assert prove(checkout, "chaos") == (0, ["chaos"])
+    assert not Record(checkout).results["chaos"].carries
+
+
+def test_the_simulator_is_not_carried_over_a_change_of_the_cluster(checkout):
+    prove(checkout, "sim")
+    commit(checkout, {"s3/new.py": "import h11"})
+    assert prove(checkout, "--carry=It has no S3.", "sim") == (0, [])
+    commit(checkout, {"cluster/new.py": "import trio"})
+    assert prove(checkout, "--carry=It is small.", "sim") == (1, [])
+    assert Record(checkout).state_of("sim") == "outdated"
+
+
+def test_a_failure_that_is_carried_over_stays_one_until_its_tests_pass(checkout):
+    commit(checkout, {"test_a.py": TESTS})
+    prove(checkout, "long")
+    commit(checkout, {"mended": "", "cli/fix.py": "import click"})
+    assert prove(checkout, "--carry=Only the failed tests use it.", "long") == (1, [])
+    assert prove(checkout, "long") == (0, ["call", "teardown", "interrupt"])
+    result = Record(checkout).results["long"]
+    assert result.failures
+    assert result.carries
 
 
 def test_nothing_is_recorded_for_uncommitted_code(checkout):
