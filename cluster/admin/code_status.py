@@ -62,7 +62,7 @@ def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: Recoding
     """Returns why the change of the code cannot advance, or an empty string."""
     layout = core.layout
     states = _list_holder_states(core.layout, drives)
-    if core.rebalancer.is_paused:
+    if core.background.switch.is_paused_by_operator:
         return "background work is paused"
     if layout.is_gc_paused:
         return "garbage collection is paused after a forced recovery"

@@ -134,8 +134,7 @@ def _merge_local_warnings(core: Core, lag: WriteLag) -> list[str]:
 
 def _warn_of_background_work(node: Node, drives: Sequence[DriveStatus]) -> list[str]:
     warnings = []
-    settings = node.core.background.switch.settings
-    if settings is not None and settings.is_paused:
+    if node.core.background.switch.is_paused_by_operator:
         warnings.append(
             "repair, scrubbing and moves of data are paused: `storectl heal resume` resumes them"
         )

@@ -32,9 +32,8 @@ def describe_moves(core: Core, progress: MoveProgress) -> MoveInfo | None:
         return None
     if not progress.since:  # nothing has been measured yet
         return MoveInfo(moved_bytes=None, left_bytes=None, seconds_left=None, waits_because="")
-    settings = core.background.switch.settings
     rate = progress.bytes_per_second
-    is_paused = settings is not None and settings.is_paused
+    is_paused = core.background.switch.is_paused_by_operator
     obstacle = "background work is paused" if is_paused else _OBSTACLES[progress.obstacle]
     if not obstacle and core.layout.code_change and not SafeSteps(core.layout).can_move():
         obstacle = "it would lower the fault tolerance until the change of the code has ended"

@@ -168,6 +168,11 @@ class BackgroundSwitch:
         return self.settings is None or self.settings.is_paused
 
     @property
+    def is_paused_by_operator(self) -> bool:
+        """Whether the settings say so. Just after a start, work also waits because they have not been read yet."""
+        return self.settings is not None and self.settings.is_paused
+
+    @property
     def speed(self) -> float:
         """The bytes per second that background work may read or write on each drive; infinite without a limit."""
         limit = self.settings.mib_per_second if self.settings is not None else 0.0

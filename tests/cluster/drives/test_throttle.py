@@ -210,3 +210,16 @@ async def test_lifting_the_speed_limit_ends_the_wait_for_it(autojump_clock):
         node.switch.apply(BackgroundSettings())
     async with node.throttle.repair_slot(MIB, MIB):
         assert trio.current_time() == 5
+
+
+@pytest.mark.parametrize(
+    ("settings", "waits", "is_reported"),
+    [
+        (None, True, False),
+        (BackgroundSettings(), False, False),
+        (BackgroundSettings(is_paused=True), True, True),
+    ],
+)
+def test_work_that_waits_for_its_settings_is_not_reported_as_paused(settings, waits, is_reported):
+    switch = BackgroundSwitch(settings)
+    assert (switch.is_paused, switch.is_paused_by_operator) == (waits, is_reported)
