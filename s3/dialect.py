@@ -17,7 +17,7 @@ class S3Dialect(Protocol):
 
     reveals_missing_keys: bool  # to callers who could read them, even if they may not list them
     accepts_missing_payload_hash: bool  # a request without x-amz-content-sha256 signs no body
-    waives_secondary_actions: bool  # see Need.is_secondary
+    discards_unpermitted_acls: bool  # instead of refusing their uploads
 
     def may_differ(self, head: RequestHead, route: Route) -> bool:
         """Returns whether a request to the S3 port needs `translate`. It is called for each, and must be fast."""

@@ -236,7 +236,7 @@ class Need(msgspec.Struct, frozen=True):
         version_id: The version that the request names, or None for the current one.
         existing: The action is about a stored version, whose tags and ACL therefore take part in the decision.
         arguments: The values of condition keys (see s3.authorization.arguments), or None before they are parsed.
-        is_secondary: AWS demands the action in addition to that of the operation, and MinIO does not. A dialect can
+        is_for_discarded_acl: The action is only needed for an ACL of an upload that will not be stored. A dialect can
             waive the Allow for it, but never a Deny.
     """
 
@@ -246,15 +246,11 @@ class Need(msgspec.Struct, frozen=True):
     version_id: bytes | None = None
     existing: bool = False
     arguments: Mapping[str, str] | None = {}
-    is_secondary: bool = False
+    is_for_discarded_acl: bool = False
 
     def given(self, arguments: Mapping[str, str]) -> "Need":
         """Returns the same permission for a request with these arguments."""
         return msgspec.structs.replace(self, arguments=arguments)
-
-    def as_secondary(self) -> "Need":
-        """Returns the same permission as one that a dialect may waive."""
-        return msgspec.structs.replace(self, is_secondary=True)
 
     def reading(self, what: str = "") -> "Need":
         """Returns the permission to read the same version, or a sub-resource of it such as "Tagging"."""

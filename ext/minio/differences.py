@@ -28,9 +28,7 @@ _REQUESTS = (
         is_added=True,
         is_waived=True,
     ),
-    _Request(
-        "an upload with tags", "s3:PutObject", "s3:PutObjectTagging", is_added=True, is_waived=True
-    ),
+    _Request("an upload with tags", "s3:PutObject", "s3:PutObjectTagging", is_added=True),
     _Request("an upload with If-Match", "s3:PutObject", "s3:GetObject", is_added=True),
     _Request(
         "a new bucket with an ACL such as public-read",

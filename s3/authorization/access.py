@@ -18,7 +18,6 @@ from s3.authorization.facts import PermissionFacts, RequestFacts
 from s3.buckets.held import HeldBuckets
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.ownership import Ownership, bucket_owner_id, ownership_of
-from s3.buckets.replication import REPLICATION
 from s3.buckets.settings import bucket_statements, settings_of
 from s3.errors import S3Error
 from s3.objects.metadata import ObjectMeta, decode
@@ -318,38 +317,20 @@ class RequestAccess:
             need, meta, protection, is_foreign=is_foreign, optimistic=optimistic, anywhere=anywhere
         )
         is_unmentioned = decision is Decision.IMPLICIT_DENY
-        if is_unmentioned and not is_foreign and self._waives(need, attributes, protection):
+        if is_unmentioned and not is_foreign and self._waives(need):
             return Decision.ALLOW
         return decision
 
-    def _waives(self, need: Need, attributes: bytes | None, protection: _Protection) -> bool:
-        """Returns whether the dialect grants a signed caller a permission that no policy allows or denies."""
+    def _waives(self, need: Need) -> bool:
+        """Returns whether the dialect lets a signed caller send an ACL that is discarded."""
         dialect = self._context.dialect
-        if not (need.is_secondary and dialect and dialect.waives_secondary_actions):
+        if not (need.is_for_discarded_acl and dialect and dialect.discards_unpermitted_acls):
             return False
         facts = self._facts
         # Our own clients, such as the console and `migrate`, must learn that an ACL cannot be stored.
         is_delegated = facts.verified.scope == DELEGATED_SCOPE
         is_own_client = facts.head.headers.raw(b"user-agent") == OWN_USER_AGENT
-        if is_delegated or is_own_client or not facts.identity.access_key:
-            return False
-        if need.action == "s3:GetObjectVersionTagging":  # naming the version must not evade a Deny
-            return self.allows(replace(need, action="s3:GetObjectTagging"), attributes)
-        if need.action == "s3:PutObjectTagging":
-            return not self._tags_confer_power(need.bucket, protection)
-        return True
-
-    def _tags_confer_power(self, name: str, protection: _Protection) -> bool:
-        """Returns whether the tags of an upload to a bucket could grant access to it, or delete other versions."""
-        own = self._facts.identity.grants
-        if any(policy.uses_tags for policy in (protection.policy, own.statements, *own.limits)):
-            return True
-        bucket = self._buckets[name]
-        if not isinstance(bucket, Bucket):
-            return False
-        if REPLICATION.of(bucket) is not None:  # the policy of a destination is not known here
-            return True
-        return any(rule.tags and rule.all_versions for rule in settings_of(bucket).lifecycle)
+        return bool(facts.identity.access_key) and not (is_delegated or is_own_client)
 
     def _protection_of(self, need: Need, meta: ObjectMeta | None) -> _Protection:
         """Finds the owner, the ACL and the policy of a resource. Without a bucket, it counts as the caller's own."""

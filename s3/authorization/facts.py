@@ -14,7 +14,7 @@ import msgspec
 from cluster.base.ids import role_principal
 from cluster.objects.model import version_text
 from s3.policies.decision import UnknownFactError
-from s3.policies.language import CLAIM, EXISTING_TAG, LDAP_KEYS, REQUEST_TAG, REQUEST_TAG_KEYS
+from s3.policies.language import CLAIM, EXISTING_TAG, LDAP_KEYS, REQUEST_TAG
 from s3.policies.principals import ACCOUNT_ID
 from s3.protocol.dates import parse_date
 from s3.protocol.messages import RequestHead
@@ -23,8 +23,9 @@ from s3.signatures.sigv4 import Verified, parse_amz_date
 
 RETAIN_UNTIL = "s3:object-lock-retain-until-date"
 _RETENTION_DAYS = "s3:object-lock-remaining-retention-days"
+_TAG_KEYS = "s3:requestobjecttagkeys"
 _LISTING = frozenset({"s3:prefix", "s3:delimiter", "s3:max-keys"})
-_TAGS = frozenset({REQUEST_TAG, REQUEST_TAG_KEYS})
+_TAGS = frozenset({REQUEST_TAG, _TAG_KEYS})
 _RETENTION = frozenset({"s3:object-lock-mode", RETAIN_UNTIL, _RETENTION_DAYS})
 _HOLD = frozenset({"s3:object-lock-legal-hold"})
 _ACL = frozenset(
@@ -130,7 +131,7 @@ class PermissionFacts(msgspec.Struct, frozen=True):
             raise UnknownFactError(key)
         if is_tag:
             return _tag(arguments, key)
-        if key == REQUEST_TAG_KEYS:
+        if key == _TAG_KEYS:
             tag_keys = tuple(
                 name.removeprefix(REQUEST_TAG) for name in arguments if name.startswith(REQUEST_TAG)
             )

@@ -269,16 +269,14 @@ def size_of(version: VersionOutline) -> int:
     return encryption.size if encryption.algorithm else version.size
 
 
-def tag_count_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
-    """Returns the header with the number of tags, if there are any."""
-    return [(b"x-amz-tagging-count", b"%d" % len(meta.tags))] if meta.tags else []
-
-
 def tag_headers(meta: ObjectMeta, requested: Headers) -> list[tuple[bytes, bytes]]:
-    """Returns the header with the tags, if there are any and the request asks for them, as it can on MinIO."""
-    if meta.tags and requested.get(b"x-amz-tagging-directive") == "ACCESS":
-        return [(b"x-amz-tagging", tagging_header(meta.tags).encode())]
-    return []
+    """Returns the header with the number of tags, if there are any. As on MinIO, a request can ask for the tags."""
+    if not meta.tags:
+        return []
+    headers = [(b"x-amz-tagging-count", b"%d" % len(meta.tags))]
+    if requested.get(b"x-amz-tagging-directive") == "ACCESS":
+        headers.append((b"x-amz-tagging", tagging_header(meta.tags).encode()))
+    return headers
 
 
 def part_checksum_headers(meta: ObjectMeta, part: PartMeta) -> list[tuple[bytes, bytes]]:

@@ -236,7 +236,7 @@ async def parse_copy_object(context: Context, request: S3Request) -> CopyObject:
         meta = replace(meta, tags=old.tags)
         if old.tags:
             request.access.check_version(
-                source.need.reading("Tagging").as_secondary(), original.version.attributes
+                source.need.reading("Tagging"), original.version.attributes
             )
     # Copying an older version onto its key restores it.
     is_same = (source.bucket, source.key, source.version_id) == (request.bucket, request.key, None)

@@ -35,14 +35,14 @@ class NewObject(msgspec.Struct, frozen=True):
         meta: Its attributes as the client wants them, before the defaults of the bucket are applied.
         arguments: The same as the values of condition keys, apart from the tags.
         actions: The actions that these attributes need in addition to s3:PutObject, apart from the one for tags.
-        secondary_actions: Further such actions, which a dialect may waive.
+        has_discarded_acl: The client has sent an ACL that it may not set. Only a dialect accepts such a request.
         origin: What it keeps, if it is imported from another store.
     """
 
     meta: ObjectMeta
     arguments: Mapping[str, str] = {}
     actions: Sequence[str] = ()
-    secondary_actions: Sequence[str] = ()
+    has_discarded_acl: bool = False
     origin: Origin | None = None
 
     @property
@@ -53,13 +53,10 @@ class NewObject(msgspec.Struct, frozen=True):
     def needs(self, target: Need, more_arguments: Mapping[str, str]) -> list[Need]:
         """Lists the permissions to create the object."""
         need = target.given({**self.all_arguments, **more_arguments})
-        needs = [need]
-        needs += [replace(need, action=action) for action in self.actions]
-        needs += [
-            replace(need, action=action, is_secondary=True) for action in self.secondary_actions
-        ]
-        if self.meta.tags:
-            needs.append(replace(need, action="s3:PutObjectTagging", is_secondary=True))
+        actions = [*self.actions, "s3:PutObjectTagging"] if self.meta.tags else self.actions
+        needs = [need, *(replace(need, action=action) for action in actions)]
+        if self.has_discarded_acl:
+            needs.append(replace(need, action=_SET_ACL, is_for_discarded_acl=True))
         return needs
 
     def needs_to_commit(
@@ -104,22 +101,22 @@ async def parse_new_object(context: Context, request: S3Request) -> NewObject:
     meta = replace(meta, acl=acl, lock=lock, encryption=encryption)
     arguments = _arguments_of(meta, headers, request.identity.owner)
     actions = []
-    secondary_actions = []
+    has_discarded_acl = False
     if lock.mode:
         actions.append("s3:PutObjectRetention")
     if headers.get(_LEGAL_HOLD):
-        secondary_actions.append("s3:PutObjectLegalHold")
+        actions.append("s3:PutObjectLegalHold")
     if acl is not None and await _grants_to_others(request, acl):
         if request.access.allows(replace(request.target, action=_SET_ACL, arguments=arguments)):
             actions.append(_SET_ACL)
         else:
             # If the permission is waived, the ACL must not be stored, or it could come into force later.
-            secondary_actions.append(_SET_ACL)
+            has_discarded_acl = True
             meta = replace(meta, acl=None)
     if origin is not None:
         actions.append(MAY_IMPORT)
         meta = replace(meta, changed=change_times_of_headers(headers))
-    return NewObject(meta, arguments, actions, secondary_actions, origin)
+    return NewObject(meta, arguments, actions, has_discarded_acl, origin)
 
 
 async def _grants_to_others(request: S3Request, acl: Acl) -> bool:

@@ -41,7 +41,6 @@ from s3.objects.metadata import (
     part_checksum_headers,
     response_headers,
     storage_class_headers,
-    tag_count_headers,
     tag_headers,
     with_checksum,
 )
@@ -327,10 +326,8 @@ def _restricted_headers(request: S3Request, attributes: bytes) -> list[tuple[byt
     target = request.target
     read_retention = Need("s3:GetObjectRetention", target.bucket, target.key)
     read_hold = Need("s3:GetObjectLegalHold", target.bucket, target.key)
-    read_tags = target.reading("Tagging")
     groups = (
-        (read_tags.as_secondary(), tag_count_headers(meta)),
-        (read_tags, tag_headers(meta, request.headers)),
+        (target.reading("Tagging"), tag_headers(meta, request.headers)),
         (read_retention, lock_headers(replace(meta.lock, hold=False))),
         (read_hold, lock_headers(replace(meta.lock, mode=""))),
     )

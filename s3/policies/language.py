@@ -108,7 +108,6 @@ CONDITION_KEYS = frozenset(
 LDAP_KEYS = frozenset({"ldap:groups", "ldap:user", "ldap:username"})
 REQUEST_TAG = "s3:requestobjecttag/"  # followed by the key of a tag
 EXISTING_TAG = "s3:existingobjecttag/"
-REQUEST_TAG_KEYS = "s3:requestobjecttagkeys"
 
 
 def allow_everywhere(*actions: str) -> str:
@@ -161,16 +160,6 @@ class Statement:
             return False
         return any(pattern.text in _ALL_RESOURCES for pattern in self.resources)
 
-    def condition_keys(self) -> Iterator[str]:
-        """Yields the keys that the statement tests or uses as variables, in lower case."""
-        for pattern in self.resources:
-            yield from pattern.variables
-        for condition in self.conditions:
-            yield condition.key
-            for value in condition.values:
-                if isinstance(value, Pattern):
-                    yield from value.variables
-
     def applies(self, facts: Facts, *, is_foreign: bool = False) -> bool:
         """Returns whether the statement's principals and conditions match a request.
 
@@ -211,12 +200,6 @@ class Statements(tuple[Statement, ...]):
     def cost(self) -> int:
         """An upper estimate of the time of one evaluation, in the unit of Pattern.cost."""
         return _cost_of(self, with_lists=True)
-
-    @cached_property
-    def uses_tags(self) -> bool:
-        """Whether a statement depends on the tags of a stored object, or on those that a request sets."""
-        keys = (key for statement in self for key in statement.condition_keys())
-        return any(key.startswith((EXISTING_TAG, REQUEST_TAG, REQUEST_TAG_KEYS)) for key in keys)
 
     def denials(self) -> "Statements":
         """Returns the statements whose effect is Deny."""
@@ -385,7 +368,7 @@ def _weight_of(key: str) -> int:
     """
     if key.startswith(CLAIM):
         return 1 if key in {f"{CLAIM}sub", f"{CLAIM}iss"} else 16
-    return {"ldap:groups": 64, REQUEST_TAG_KEYS: 4}.get(key, 1)
+    return {"ldap:groups": 64, "s3:requestobjecttagkeys": 4}.get(key, 1)
 
 
 def refuse_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

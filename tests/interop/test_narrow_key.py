@@ -1,4 +1,7 @@
-"""A key that may only get, put, delete and list does what it does on a real MinIO, and so does curl."""
+"""A key that may only get, put, delete and list does what it does on a real MinIO, and so does curl.
+
+The exceptions are tags and legal holds, which need their own permissions here.
+"""
 
 import hashlib
 import json
@@ -18,24 +21,20 @@ pytestmark = pytest.mark.interop
 SECRET = "the-secret-of-a-user"
 ACTIONS = ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:ListBucket"]
 TAGS = {"x-amz-tagging": "a=b"}
-COPY = {"x-amz-copy-source": "BUCKET/tagged"}
+COPY = {"x-amz-copy-source": "BUCKET/plain"}
 TAGGING = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
 PART = f"<Part><PartNumber>1</PartNumber><ETag>{hashlib.md5(b'x').hexdigest()}</ETag></Part>"
 ATTRIBUTES = {
-    "tags": TAGS,
     "public-read": {"x-amz-acl": "public-read"},
     "public-read-write": {"x-amz-acl": "public-read-write"},
     "authenticated-read": {"x-amz-acl": "authenticated-read"},
     "bucket-owner-full-control": {"x-amz-acl": "bucket-owner-full-control"},
     "a grant": {"x-amz-grant-read": 'uri="http://acs.amazonaws.com/groups/global/AllUsers"'},
-    "a legal hold": {"x-amz-object-lock-legal-hold": "ON"},
     "encryption": {"x-amz-server-side-encryption": "AES256"},
 }
 CASES = {
     "form with an ACL": [Sent("POST", form={"key": "n", "acl": "public-read"})],
-    "form with tags": [Sent("POST", form={"key": "n", "tagging": TAGGING})],
-    "copy that replaces tags": [Sent("PUT /n", COPY | TAGS | {"x-amz-tagging-directive": "REPLACE"})],
-    "reads": ["GET /tagged", "GET ?versions=", "HEAD", "GET ?location=", "GET ?uploads=", "GET /tagged?acl="],
+    "reads": ["GET /plain", "GET ?versions=", "HEAD", "GET ?location=", "GET ?uploads=", "GET /tagged?acl="],
     "tags of a stored object": ["GET /tagged?tagging=", Sent("PUT /tagged?tagging=", body=TAGGING)],
     "parts": [
         "POST /n?uploads", Sent("PUT /n?uploadId=UPLOAD&partNumber=1", COPY), "GET /n?uploadId=UPLOAD",
@@ -54,6 +53,14 @@ for attribute, headers in ATTRIBUTES.items():
         ),
     ]
 del CASES["multipart upload with encryption"]  # the ETag of its part is not the MD5
+REFUSED_HERE = [
+    Sent("PUT /n", TAGS, "x"),
+    Sent("PUT /n", {"x-amz-object-lock-legal-hold": "ON"}, "x"),
+    Sent("PUT /n", {"x-amz-copy-source": "BUCKET/tagged"}),
+    Sent("PUT /n", COPY | TAGS | {"x-amz-tagging-directive": "REPLACE"}),
+    Sent("POST /n?uploads", TAGS),
+    Sent("POST", form={"key": "n", "tagging": TAGGING}),
+]
 
 
 def add_user(server, root):
@@ -83,12 +90,19 @@ def sides(tmp_path_factory):
         ]
 
 
+def make_bucket(server, user, name):
+    """Returns the sessions of the root and of the user in a new bucket with two objects."""
+    root, narrow = (RawSession(one, name) for one in (server, user))
+    assert root.send(Sent("PUT", {"x-amz-bucket-object-lock-enabled": "true"})).status == 200
+    assert root.send(Sent("PUT /plain", body="x")).status == 200
+    assert root.send(Sent("PUT /tagged", TAGS, "x")).status == 200
+    return root, narrow
+
+
 @pytest.mark.parametrize(("number", "name"), list(enumerate(CASES)), ids=list(CASES))
 def test_the_answers_are_those_of_minio_and_nothing_becomes_public(sides, number, name):
     def answers(server, user):
-        root, narrow = (RawSession(one, f"narrow-{number}") for one in (server, user))
-        assert root.send(Sent("PUT", {"x-amz-bucket-object-lock-enabled": "true"})).status == 200
-        assert root.send(Sent("PUT /tagged", TAGS, "x")).status == 200
+        root, narrow = make_bucket(server, user, f"narrow-{number}")
         seen = [narrow.send(step) for step in (*CASES[name], "HEAD /n")]
         root.send("DELETE ?publicAccessBlock=")
         assert root.send(Sent("GET /n", is_signed=False)).status == 403
@@ -96,6 +110,12 @@ def test_the_answers_are_those_of_minio_and_nothing_becomes_public(sides, number
 
     theirs, ours = (answers(*side) for side in sides)
     assert ours == theirs
+
+
+def test_only_minio_stores_tags_and_legal_holds_without_their_permissions(sides):
+    for side, is_refused in zip(sides, (False, True), strict=True):
+        _, narrow = make_bucket(*side, "narrow-refused")
+        assert {narrow.send(one).status == 403 for one in REFUSED_HERE} == {is_refused}
 
 
 def test_curl_does_what_it_does_on_minio(sides, tmp_path):

@@ -34,7 +34,7 @@ class MinioDialect:
 
     reveals_missing_keys = True
     accepts_missing_payload_hash = True
-    waives_secondary_actions = True
+    discards_unpermitted_acls = True
 
     def may_differ(self, head: RequestHead, route: Route) -> bool:
         """See S3Dialect."""

@@ -9,9 +9,6 @@ import pytest
 from msgspec.structs import replace
 
 from ext.minio.extension import MinioSettings, setup_minio
-from s3.buckets.lifecycle import LifecycleRule
-from s3.buckets.replication import REPLICATION, Replication
-from s3.buckets.settings import change_settings
 from s3.policies.language import ARN, EVERYTHING, grants_of, limit_grants
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures import sigv4
@@ -70,109 +67,56 @@ async def is_public(store):
 @pytest.mark.parametrize(
     ("rules", "publishes"), [((), False), ((rule("Allow", "PutObjectAcl"),), True)]
 )
-@pytest.mark.parametrize("headers", [PUBLIC, PUBLIC | COPY])
+@pytest.mark.parametrize(
+    "headers", [PUBLIC, PUBLIC | COPY | {"x-amz-tagging-directive": "REPLACE"}]
+)
 async def test_an_acl_is_stored_only_for_a_caller_who_may_set_it(headers, rules, publishes):
     store = await new_store(*rules)
     assert await upload(store, headers) == 200
     assert await is_public(store) == publishes
 
 
-@pytest.mark.parametrize("headers", [TAGGED, COPY])
-async def test_tags_are_stored_and_only_their_number_is_shown(headers):
-    store = await new_store()
-    assert await upload(store, headers) == 200
-    head = Sample("HEAD", "/app/new", headers={"x-amz-tagging-directive": "ACCESS"})
-    shown = dict((await store.send(head)).headers)
-    assert (shown[b"x-amz-tagging-count"], shown.get(b"x-amz-tagging")) == (b"1", None)
-    for method in ("GET", "DELETE"):
-        assert (await store.send(Sample(method, "/app/new").adding(tagging=""))).status == 403
+@pytest.mark.parametrize(
+    ("headers", "actions"),
+    [
+        (TAGGED, ["PutObjectTagging"]),
+        (COPY, ["PutObjectTagging", "GetObjectTagging"]),
+        ({"x-amz-object-lock-legal-hold": "OFF"}, ["PutObjectLegalHold"]),
+    ],
+)
+async def test_what_is_stored_needs_its_permission(headers, actions):
+    """Tags can grant access through anybody's policy, also through one that is written later."""
+    for withheld in actions:
+        others = [rule("Allow", action) for action in actions if action != withheld]
+        assert await upload(await new_store(*others), headers) == 403
+    assert await upload(await new_store(rule("Allow", *actions)), headers) == 200
 
 
 @pytest.mark.parametrize("place", ["user", "bucket", "session"])
 @pytest.mark.parametrize(
-    ("headers", "denial"),
+    "denial",
     [
-        (PUBLIC, rule("Deny", "PutObjectAcl")),
-        (
-            PUBLIC,
-            rule("Deny", "PutObject", Condition={"StringEquals": {"s3:x-amz-acl": "public-read"}}),
-        ),
-        (TAGGED, rule("Deny", "PutObjectTagging")),
-        (COPY, rule("Deny", "PutObjectTagging")),
-        (COPY, rule("Deny", "GetObjectTagging")),
-        ({"x-amz-object-lock-legal-hold": "OFF"}, rule("Deny", "PutObjectLegalHold")),
+        rule("Deny", "PutObjectAcl"),
+        rule("Deny", "PutObject", Condition={"StringEquals": {"s3:x-amz-acl": "public-read"}}),
     ],
 )
-async def test_a_deny_binds_wherever_it_is(headers, denial, place):
+async def test_a_deny_binds_wherever_it_is(denial, place):
     store = await new_store()
-    assert await upload(store, headers) == 200
+    assert await upload(store, PUBLIC) == 200
     await add_rule(store, denial, place)
-    assert await upload(store, headers) == 403
+    assert await upload(store, PUBLIC) == 403
 
 
-@pytest.mark.parametrize("headers", [TAGGED, COPY])
-@pytest.mark.parametrize("place", ["user", "bucket", "session"])
-@pytest.mark.parametrize(
-    "more",
-    [
-        {"Condition": {"StringEquals": {"s3:ExistingObjectTag/open": "yes"}}},
-        {"Condition": {"StringEquals": {"aws:UserAgent": "${s3:ExistingObjectTag/open}"}}},
-        {"Resource": f"{ARN}app/${{s3:ExistingObjectTag/open}}"},
-        {"Condition": {"StringEquals": {"s3:RequestObjectTag/team": "a"}}},
-        {"Condition": {"ForAllValues:StringEquals": {"s3:RequestObjectTagKeys": "team"}}},
-    ],
-)
-async def test_tags_need_their_permission_where_a_policy_depends_on_tags(more, place, headers):
+async def test_nothing_is_waived_for_strangers_other_accounts_our_clients_or_without_the_dialect():
+    assert await upload(await new_store(lenient=False), PUBLIC) == 403
     store = await new_store()
-    action = "PutObjectTagging" if "RequestObjectTag" in str(more) else "GetObject"
-    await add_rule(store, rule("Allow", action, **more), place)
-    assert await upload(store, headers) == 403
-
-
-def expiry(*, all_versions):
-    by_tag = LifecycleRule(
-        rule_id="r", enabled=True, tags={"open": "yes"}, days=1, all_versions=all_versions
-    )
-    return lambda settings: replace(settings, lifecycle=(by_tag,))
-
-
-@pytest.mark.parametrize(
-    ("change", "status"),
-    [
-        (expiry(all_versions=None), 200),
-        (expiry(all_versions=True), 403),
-        (REPLICATION.set_to(Replication(remote="west", rules=())), 403),
-    ],
-)
-async def test_tags_need_their_permission_where_they_reach_beyond_the_new_version(change, status):
-    store = await new_store()
-    bucket = await store.objects.get_bucket("app")
-    await store.objects.change_bucket(bucket, change_settings(change))
-    assert await upload(store, {}) == 200
-    assert await upload(store, TAGGED) == status
-
-
-async def test_naming_a_version_does_not_evade_a_deny_of_reading_tags():
-    read_versions = rule("Allow", "GetObjectVersion")
-    copy = {"x-amz-copy-source": "app/tagged?versionId=null"}
-    assert await upload(await new_store(read_versions), copy) == 200
-    store = await new_store(read_versions, rule("Deny", "GetObjectTagging"))
-    assert await upload(store, copy) == 403
-
-
-@pytest.mark.parametrize("headers", [PUBLIC, TAGGED])
-async def test_nothing_is_waived_for_strangers_other_accounts_our_clients_or_without_the_dialect(
-    headers,
-):
-    assert await upload(await new_store(lenient=False), headers) == 403
-    store = await new_store()
-    assert await upload(store, headers | {"user-agent": "storectl"}) == 403
+    assert await upload(store, PUBLIC | {"user-agent": "storectl"}) == 403
     await set_policy(store, rule("Allow", "PutObject"))
     foreign = replace(store.keys.credential.identity, owner="other", owner_id="other")
     store.keys.credential = attrs.evolve(store.keys.credential, identity=foreign)
     for is_signed in (True, False):
         assert await upload(store, {}, is_signed=is_signed) == 200
-        assert await upload(store, headers, is_signed=is_signed) == 403
+        assert await upload(store, PUBLIC, is_signed=is_signed) == 403
 
 
 async def put_without_hash(store, body, *, signed_body=b"", signs_header=False):
