@@ -177,6 +177,8 @@ async def store_object(
     secret: bytes,
     encryption: Encryption,
     imported_etag: str = "",
+    *,
+    is_copy: bool = False,
 ) -> Version:
     """Stores an object, encrypted with the `secret` of `with_key` if there is one. Raises as Objects.put does.
 
@@ -194,14 +196,20 @@ async def store_object(
         etag = codec.for_store(key, imported_etag or _etag(encryption, secret, summary.etag))
         return replace(summary, etag=etag, attributes=encode(meta))
 
-    async with _encrypting(context, put, secret, finish) as encrypted:
+    async with _encrypting(context, put, secret, finish, is_copy=is_copy) as encrypted:
         version = await context.objects.put(bucket, key, encrypted)
     return codec.shown(key, version)
 
 
 @asynccontextmanager
 async def encrypting_part(
-    context: Context, encryption: Encryption, number: int, put: PutRequest, headers: Headers
+    context: Context,
+    encryption: Encryption,
+    number: int,
+    put: PutRequest,
+    headers: Headers,
+    *,
+    is_copy: bool = False,
 ) -> AsyncIterator[tuple[PutRequest, DigestCipher]]:
     """Yields the request that stores a part, encrypted if its upload is, and the cipher for `part_etag`.
 
@@ -232,7 +240,7 @@ async def encrypting_part(
             etag=stored_part_etag(encryption, cipher, number, etag), attributes=encode(part)
         )
 
-    async with _encrypting(context, put, key, finish) as encrypted:
+    async with _encrypting(context, put, key, finish, is_copy=is_copy) as encrypted:
         yield encrypted, cipher
 
 
@@ -243,11 +251,12 @@ def _etag(encryption: Encryption, key: bytes, md5: str) -> str:
 
 @asynccontextmanager
 async def _encrypting(
-    context: Context, put: PutRequest, key: bytes, finish: Finish
+    context: Context, put: PutRequest, key: bytes, finish: Finish, *, is_copy: bool
 ) -> AsyncIterator[PutRequest]:
     """Yields the request that stores the ciphertext, as soon as the process has memory for its batch.
 
-    Like other small bodies, one of a single segment never waits behind large ones. Raises OverloadedError.
+    Like other small bodies, one of a single segment never waits behind large ones. Neither does a copy: the limits on
+    copies bound its memory, and it would keep all other copies waiting. Raises OverloadedError.
     """
     batch_bytes = context.shares.batch_segments * SEGMENT
     source = _EncryptingSource(context, put.source, put.digests, key, batch_bytes)
@@ -259,7 +268,7 @@ async def _encrypting(
 
     encrypted = replace(put, source=source, digests=(), summarize=summarize, is_shareable=False)
     size = put.source.size_hint
-    if size is not None and size <= SEGMENT:
+    if is_copy or (size is not None and size <= SEGMENT):
         yield encrypted
     else:
         async with holding(context.shares.encrypted_uploads, seconds=MAX_WAIT_SECONDS):

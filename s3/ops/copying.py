@@ -328,7 +328,13 @@ class _Copy:
                 cause=self.cause,
             )
             version = await store_object(
-                self.context, self.bucket, self.request.key, put, self.secret, self.meta.encryption
+                self.context,
+                self.bucket,
+                self.request.key,
+                put,
+                self.secret,
+                self.meta.encryption,
+                is_copy=True,
             )
         return _Copied(version, with_checksum(self.meta, hashers.checksum))
 
@@ -477,7 +483,7 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
         return response
 
     encrypting = partial(
-        encrypting_part, context, opened.encryption, number, headers=request.headers
+        encrypting_part, context, opened.encryption, number, headers=request.headers, is_copy=True
     )
     put = await whole_part_request(bucket, original, start, stop, opened)
     if put is not None:

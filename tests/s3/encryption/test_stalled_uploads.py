@@ -60,3 +60,16 @@ async def test_an_upload_for_which_there_is_no_memory_gets_slow_down(autojump_cl
     assert (await put(body=bytes(SEGMENT))).status == 200
     with pytest.raises(S3Error, match="SlowDown"):
         await put(body=bytes(SEGMENT + 1))
+
+
+@pytest.mark.parametrize("is_part", [False, True])
+async def test_a_copy_does_not_wait_for_the_uploads_of_others(autojump_clock, is_part):
+    client = Client(key_encryption_keys=Keys())
+    shares = Shares(256 << 20)
+    client.context = attrs.evolve(client.context, shares=shares)
+    await client("PUT", "/bkt")
+    await client("PUT", "/bkt/source", body=bytes(SEGMENT + 1))
+    query = f"partNumber=1&uploadId={await begin(client, **AES)}" if is_part else ""
+    headers = {"x-amz-copy-source": "bkt/source"} | ({} if is_part else AES)
+    assert shares.encrypted_uploads.try_acquire(Requester("others"), 160)
+    assert (await client("PUT", "/bkt/k", query, headers=headers)).status == 200
