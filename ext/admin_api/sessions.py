@@ -78,10 +78,12 @@ class SessionRoutes:
             if credential is None and not form.access_key:
                 try:
                     credential = await self._verify_password(form, head.remote)
-                except Exception:
+                except Exception as failure:
                     # A secret key was ruled out, which counts against the name. An outage must not lock out the
                     # address, from which an operator may need to sign in with the root key.
-                    self._attempts.refund_address(head.remote)
+                    is_refusal = isinstance(failure, AdminError) and failure.status < 500
+                    if not is_refusal:
+                        self._attempts.refund_address(head.remote)
                     raise
             if credential is None:
                 raise AdminError(401, "the name or the secret is wrong, or the user is disabled")

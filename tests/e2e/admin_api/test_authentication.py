@@ -235,6 +235,16 @@ def test_a_key_has_one_limit_in_whichever_field_it_is_given(node):
     assert guess("user", NAME_BURST, is_ldap=True) == 429
 
 
+def test_a_guess_counts_against_its_address_although_there_is_no_directory(node):
+    def guess(number):
+        headers = CONSOLE | {"X-Forwarded-For": "10.0.2.1"}
+        form = {"user": f"key{number}", "password": "a guess", "is_ldap": True}
+        return connect(node).post("/session", json=form, headers=headers).status_code
+
+    assert {guess(number) for number in range(ADDRESS_BURST)} == {400}
+    assert guess(ADDRESS_BURST) == 429
+
+
 def test_a_stolen_session_cannot_guess_the_password_of_its_user(node):
     add_user(node, "bob", {"Action": "s3:*"})
     change(as_root(node), "/user/password", user="bob", password=PASSWORD)
