@@ -108,7 +108,10 @@ def show_policy(text: str, *, for_ldap: bool = False, is_shared: bool = False) -
     """
 
     def translate(original: _Json) -> _Json:
-        return translate_policy(original, for_ldap=for_ldap, is_shared=is_shared).document
+        translated = translate_policy(original, for_ldap=for_ldap, is_shared=is_shared)
+        if translated.idle:
+            raise PolicyError("the original is forged, since it would not have been accepted")
+        return translated.document
 
     stored = json.loads(text)
     if original := find_original(stored, translate):

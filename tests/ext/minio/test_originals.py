@@ -57,6 +57,14 @@ def test_a_forged_original_is_not_shown(forged):
     assert show_policy(json.dumps(stored | {"Id": f"MinIO original: {forged}"})) == stored
 
 
+def test_a_forged_original_shows_no_deny_without_effect():
+    given = policy()
+    idle = {"Effect": "Deny", "Action": ["s3:DeleteObject"], "Resource": [f"{ARN}data"]}
+    forged = json.dumps(given | {"Statement": [*given["Statement"], idle]})
+    stored = translation_of(given)
+    assert show_policy(json.dumps(stored | {"Id": f"MinIO original: {forged}"})) == stored
+
+
 def test_a_policy_that_leaves_no_space_for_its_original_is_still_accepted():
     given = policy(resources=[f"data/{number:0100}" for number in range(120)])
     stored = accept_policy(given, for_ldap=False)
