@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
 SALT_BYTES = 32
 NONCE_BYTES = 8
+DERIVATION_BYTES = 64 << 20  # of memory
 _ARGON2_AES = 0
 _ARGON2_CHACHA = 1
 _PBKDF2_AES = 2  # used by FIPS builds
@@ -53,7 +54,7 @@ def _derive_cipher(algorithms: int, secret: str, salt: bytes) -> _Cipher:
         secret.encode(),
         salt,
         time_cost=1,
-        memory_cost=64 * 1024,
+        memory_cost=DERIVATION_BYTES >> 10,
         parallelism=4,
         hash_len=32,
         type=Type.ID,

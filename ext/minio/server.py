@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from cluster.admin.api.base import AdminError
 from cluster.admin.encoding import MAX_REQUEST_BYTES, encode_admin_response
 from cluster.admin.service import admin_status_of
-from cluster.base.capacity import require_memory_for_argon2
+from cluster.base.capacity import require_memory_for_argon2, spare_memory_bytes
 from cluster.base.errors import ClusterError, OverloadedError
 from ext.identity.callers import describe_caller
 from ext.identity.credentials import NodeCredential
@@ -19,7 +19,13 @@ from ext.minio.access_keys import MINIO_KEY_OPERATIONS
 from ext.minio.calls import MinioCall, MinioError, MinioOperation, minio_time
 from ext.minio.capacity import MINIO_CAPACITY_OPERATIONS
 from ext.minio.configuration import MINIO_CONFIGURATION_OPERATIONS
-from ext.minio.encryption import NONCE_BYTES, SALT_BYTES, decrypt_message, encrypt_message
+from ext.minio.encryption import (
+    DERIVATION_BYTES,
+    NONCE_BYTES,
+    SALT_BYTES,
+    decrypt_message,
+    encrypt_message,
+)
 from ext.minio.policies import MINIO_POLICY_OPERATIONS
 from ext.minio.trace import MINIO_TRACE
 from ext.minio.users import MINIO_USER_OPERATIONS
@@ -39,6 +45,7 @@ _ADMIN_PREFIXES = (b"/minio/admin/v3/", b"/minio/admin/v4/")
 _OBJECT_HEADERS = (b"x-amz-", b"amz-sdk-", b"content-md5")
 _SIGNATURE_HEADERS = frozenset({b"x-amz-content-sha256", b"x-amz-date", b"x-amz-security-token"})
 _MAX_WAITING = 16  # requests that wait for a key derivation
+_MARGIN_BYTES = 8 << 20  # for what other requests allocate during a derivation
 MINIO_OPERATIONS = {
     operation.route: operation
     for operation in (
@@ -178,7 +185,18 @@ class MinioAdminServer:
         if may_refuse and self._deriving.statistics().tasks_waiting >= _MAX_WAITING:
             raise OverloadedError("too many admin requests are waiting: try again")
         async with self._deriving:
+            if may_refuse:
+                await site.core.runtime.offload(_require_spare_memory)
             return await site.core.runtime.offload(work)
+
+
+def _require_spare_memory() -> None:
+    """Raises OverloadedError if deriving a key now could make the kernel end the node. Blocks."""
+    if spare_memory_bytes() < DERIVATION_BYTES + _MARGIN_BYTES:
+        raise OverloadedError(
+            "the memory limit leaves too little for this command of mc: try again when the node is less busy, "
+            "or use the command of storectl"
+        )
 
 
 def _find_operation(head: RequestHead) -> MinioOperation:

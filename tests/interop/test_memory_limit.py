@@ -6,6 +6,7 @@ import json
 import os
 import socket
 import subprocess
+import sys
 import time
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
@@ -220,6 +221,18 @@ def test_the_kernel_ends_commands_rather_than_the_node(small_node, low_limit):
     commands = [subprocess.Popen(command, stdout=subprocess.DEVNULL) for _ in range(5)]
     assert 0 in [started.wait(60) for started in commands]
     assert node.process.poll() is None
+
+
+def test_mc_admin_is_refused_while_its_key_derivation_would_end_the_node():
+    list_users = "/minio/admin/v3/list-users"
+    fill = f"import sys; ballast = b'x' * {125 * MIB}; print(flush=True); sys.stdin.read()"
+    with limited_memory(LIMIT_BYTES) as limit, limited_node(limit) as node:
+        command = [*limit.wrapper, sys.executable, "-c", fill]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as ballast:
+            ballast.stdout.readline()
+            status, body = ask(node, "GET", list_users)
+            assert (status, b"less busy" in body) == (503, True)
+        assert ask(node, "GET", list_users)[0] == 200
 
 
 def test_what_needs_argon2_is_refused_with_the_way_out(small_node, tmp_path):
