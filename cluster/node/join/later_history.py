@@ -71,7 +71,8 @@ def _describe_suspicion(event: str) -> str:
     """Returns the warning of a node that cannot confirm what it was shown, because it has no quorum."""
     return (
         f"this node may have been restored from a copy that was made before {event}, so it forces no recovery until "
-        f"it is restarted without the newer nodes. {_WAY_OUT}"
+        "it is restarted without the newer nodes. If it has merely been down, start the other nodes, and it catches "
+        f"up. If it was restored: {_WAY_OUT}"
     )
 
 
