@@ -33,7 +33,8 @@ class FaultKind(enum.Enum):
     HANG = "hang"
     IO_ERROR = "io-error"
     CORRUPTION = "corruption"  # of the index
-    ROLLBACK = "rollback"  # acknowledged commits are lost; the drives themselves store this mark
+    # The drive lacks acknowledged changes. The drives themselves store this mark, except for GIVEN_UP.
+    ROLLBACK = "rollback"
 
 
 _ADVICE = {
@@ -72,6 +73,15 @@ class FaultMark(msgspec.Struct, frozen=True):
         is_news = latest and not latest.startswith(self.reason)
         attempt = f" (now: {latest})" if is_news else ""
         return f"{self.reason}{attempt}. {_ADVICE[self.kind]}"
+
+
+# The layout on such a drive still counts on it. Without this mark, it would serve its outdated store whenever the node
+# starts without the drives that know of the recovery.
+GIVEN_UP = FaultMark(
+    FaultKind.ROLLBACK,
+    "a forced recovery has given this drive up, so it lacks all later changes. If other disks are missing, mount them "
+    "and restart the node",
+)
 
 
 def classify_failure(index_fault: IndexFault | None) -> FaultKind:
@@ -119,6 +129,11 @@ class FaultMarks:
     def get(self, drive: DriveId) -> FaultMark | None:
         """Returns the mark of a drive, or None."""
         return self._stored.faults.get(drive.hex())
+
+    def is_given_up(self, drive: DriveId) -> bool:
+        """Returns whether a drive has the mark GIVEN_UP, with whichever version's words."""
+        mark = self.get(drive)
+        return mark is not None and mark.kind is FaultKind.ROLLBACK
 
     def acknowledged(self, drive: DriveId) -> int:
         """Returns the highest commit number that the drive is known to have reported as durable, or 0."""

@@ -216,7 +216,8 @@ class SlotKeeper:
         """Supervises the drive until cancelled. It can raise ConfigError, but only before `known` is set."""
         try:
             while True:
-                if self._slot.state is DriveState.ACTIVE:  # its directory is present
+                is_present = self._slot.state is DriveState.ACTIVE
+                if is_present and self.fault is not FaultKind.ROLLBACK:
                     await self._attempt()
                 if self._move is not None:
                     await self._move_index(*self._move)
@@ -562,7 +563,8 @@ class SlotKeeper:
         """Keeps the drive in quarantine whenever it can be opened, until a forced recovery readmits it."""
         owner = self._owner
         cleared = replace(self._slot.member, faulty="")
-        await self._store_rollback()
+        if not owner.marks.is_given_up(self.drive_id):
+            await self._store_rollback()
         while True:
             slot = await self._find(replace(self._slot, member=cleared))
             with suppress(*OPENING_ERRORS, ConfigError):  # the drive just stays out of service

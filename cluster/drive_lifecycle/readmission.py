@@ -14,7 +14,13 @@ import trio
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
-from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
+from cluster.drive_lifecycle.fault_marks import (
+    GIVEN_UP,
+    FaultKind,
+    FaultMark,
+    FaultMarks,
+    classify_failure,
+)
 from cluster.drive_lifecycle.keeper import OPENING_ERRORS, explain_opening_error
 from cluster.drive_lifecycle.recorded_paths import is_beside_original
 from cluster.drive_lifecycle.slots import DriveSlots
@@ -106,7 +112,9 @@ async def readmit_stopped(
     for slot in slots:
         drive = slot.member.drive
         before = marks.get(drive)
-        problem = _find_obstacle(slot, answering)
+        problem = (
+            GIVEN_UP.explain() if marks.is_given_up(drive) else _find_obstacle(slot, answering)
+        )
         if problem is None:
             is_alone = len(plan.slots) == 1
             mark, problem = _verify(slot, before, marks.acknowledged(drive), is_alone=is_alone)

@@ -312,7 +312,8 @@ class DriveSlots:
             self._set_drives(
                 {other_id: drive for other_id, drive in self.by_id.items() if other_id != drive_id}
             )
-            await self.marks.put(drive_id, None, self.runtime.emit)
+            if not self.marks.is_given_up(drive_id):  # such a disk may be mounted again
+                await self.marks.put(drive_id, None, self.runtime.emit)
 
     # -- one slot
 

@@ -11,6 +11,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.drive_list import check_new_directory
+from cluster.drive_lifecycle.fault_marks import GIVEN_UP
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.file_system.directory_calls import call_for_directories
@@ -158,13 +159,14 @@ class NodeDrives:
             )
 
     async def follow_layout(self) -> None:
-        """Removes retiring drives once they hold nothing. Runs until cancelled.
+        """Marks the drives that were given up, and removes retiring ones once they hold nothing. Runs until cancelled.
 
         If the disk of the state directory is full or fails, it repeats the write of the node record until that works.
         """
         while True:
             drives = self._slots.by_id
             layout = self._agreement.current
+            await self._mark_given_up()
             try:
                 await self._remove_empty_drives()
             except OSError as error:
@@ -175,6 +177,12 @@ class NodeDrives:
             if self._slots.by_id is drives and self._agreement.current is layout:
                 with trio.move_on_after(_REMOVAL_RETRY_SECONDS if self._find_empty() else math.inf):
                     await self.wait_changed()
+
+    async def _mark_given_up(self) -> None:
+        """Keeps the drives that a forced recovery has given up from serving after the next start."""
+        slots = self._slots
+        for drive in self._agreement.current.given_up.intersection(slots.by_id):
+            await slots.marks.put(drive, GIVEN_UP, self._runtime.emit)
 
     async def _finish_removals(self) -> None:
         await self._remove_empty_drives()
