@@ -2,10 +2,13 @@
 
 A copy of a whole store has no peer that could refuse it, but it has the original's tiers, destinations and targets. The
 suspicion ends when the operator promotes the node, or when a peer that is not under suspicion answers its ping.
+
+A drive at a URL cannot record where it is, so the state directory does that for the first such drive.
 """
 
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -14,6 +17,7 @@ import trio
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.slots import DriveSlots
+from cluster.drive_lifecycle.start_plan import Slot
 from cluster.engine.local.whereabouts import (
     Whereabouts,
     find_move,
@@ -24,7 +28,7 @@ from cluster.engine.local.whereabouts import (
 )
 from cluster.node.core import Core
 from cluster.state.key_shares import on_all_drives
-from cluster.state.locations import DriveLocation
+from cluster.state.locations import DriveLocation, DriveUrl
 
 _POLL_SECONDS = 0.5
 
@@ -42,9 +46,10 @@ class SuspicionLifted(msgspec.Struct, frozen=True):
 class CopySuspicion:
     """Sets and clears `OutboundWork.sign_of_copy`. Call `examine` before the node serves, and then `wait_lifted`."""
 
-    def __init__(self, core: Core, slots: DriveSlots) -> None:
+    def __init__(self, core: Core, slots: DriveSlots, state: Path) -> None:
         self._core = core
         self._slots = slots
+        self._state = state
         self._hardware: tuple[str, ...] = ()
         self._was_logged = False
         self._writing = trio.Lock()
@@ -58,8 +63,12 @@ class CopySuspicion:
         `is_enabled` is the setting node.suspect_copies.
         """
         self._hardware = await self._core.runtime.offload(list_hardware_addresses)
-        if not is_enabled:
-            return
+        if is_enabled:
+            sign = await self._examine_directories(last_paths)
+            self._core.outbound.sign_of_copy = sign or await self._examine_url(last_paths)
+
+    async def _examine_directories(self, last_paths: Mapping[DriveId, DriveLocation]) -> str:
+        """Returns a sign that the drives which are directories were copied or moved, or ""."""
         roots = self._slots.find_open_directories() + self._slots.find_without_index()
         observations = await on_all_drives(
             roots, lambda root: (observe_drive(root, self._hardware), read_whereabouts(root))
@@ -73,10 +82,31 @@ class CopySuspicion:
             if record is not None:
                 recorded[root] = record
         known = recorded or self._infer_records(last_paths, present)
-        self._core.outbound.sign_of_copy = find_move(known, present)
-        if self._core.outbound.sign_of_copy and not recorded:
+        sign = find_move(known, present)
+        if sign and not recorded:
             # This start overwrites `last_paths`, so the drives have to keep the evidence for the next one.
             await on_all_drives(list(known), lambda root: write_whereabouts(root, known[root]))
+        return sign
+
+    async def _examine_url(self, last_paths: Mapping[DriveId, DriveLocation]) -> str:
+        """Returns a sign that the first drive at a URL was copied or moved, or ""."""
+        slot = self._find_url_slot()
+        if slot is None or self._slots.plan.is_new:
+            return ""
+        state = self._state
+        (recorded,) = await on_all_drives([state], read_whereabouts)
+        known = recorded or Whereabouts(path=str(last_paths.get(slot.member.drive, "")))
+        if recorded is None:  # this start overwrites `last_paths`
+            await on_all_drives([state], lambda root: write_whereabouts(root, known))
+        if not known.path:
+            return f"the state directory is new, so the drive at {slot.path} may be a restored dump"
+        return find_move({state: known}, {state: self._locate_url(slot)})
+
+    def _find_url_slot(self) -> Slot | None:
+        return next((one for one in self._slots.plan.slots if isinstance(one.path, DriveUrl)), None)
+
+    def _locate_url(self, slot: Slot) -> Whereabouts:
+        return Whereabouts(path=str(slot.path), hardware=self._hardware)
 
     def _infer_records(
         self, last_paths: Mapping[DriveId, DriveLocation], present: Mapping[Path, Whereabouts]
@@ -142,6 +172,12 @@ class CopySuspicion:
             write_whereabouts(root, observe_drive(root, self._hardware))
             return True
 
+        def record_url(slot: Slot, state: Path) -> bool:
+            write_whereabouts(state, self._locate_url(slot))
+            return True
+
         async with self._writing:
             done = await on_all_drives(self._slots.find_open_directories(), record)
+            if slot := self._find_url_slot():
+                done += await on_all_drives([self._state], partial(record_url, slot))
         return 2 * done.count(True) > len(done)

@@ -338,7 +338,7 @@ async def _start_core(
     core: Core, config: Config, state: StateDirectory, slots: DriveSlots, nursery: trio.Nursery
 ) -> CopySuspicion:
     """Starts the core's services, but first turns outbound work off if the drives were copied or moved."""
-    suspicion = CopySuspicion(core, slots)
+    suspicion = CopySuspicion(core, slots, state.path)
     record = await core.runtime.offload(state.read_record)
     await suspicion.examine(record.drives if record else {}, is_enabled=config.suspect_copies)
     await core.agreement.open()

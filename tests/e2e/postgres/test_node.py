@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from cluster.engine.local.whereabouts import WHEREABOUTS_FILE
 from cluster.layout.encoding import decode_layout, encode_layout
+from cluster.state.durable_files import write_private
 from tests.support.e2e.client import ask, connect_to
 from tests.support.e2e.cluster import ClusterOfProcesses, is_ready
 from tests.support.e2e.node import NodeProcess
@@ -178,7 +180,35 @@ def test_the_guide(server, make_node, tmp_path, monkeypatch):
     run("Move to another machine")
     node.wait_ready()
     assert has_objects(node)
+    assert node.status()["sign_of_copy"] is None
     assert not any(entries.values())
+
+
+@pytest.mark.parametrize("change", ["address", "address after 1.3", "state directory"])
+def test_a_node_that_may_run_on_a_dump_does_no_outbound_work(server, make_node, change):
+    def restart():
+        assert node.stop() == 0
+        node.start()
+        return node.status()["sign_of_copy"]
+
+    node = make_node("node", server.url(new_schema()))
+    node.start()
+    assert restart() is None
+    if change == "state directory":
+        key = (node.state / "cluster.key").read_bytes()
+        assert node.stop() == 0
+        shutil.rmtree(node.state)
+        node.state.mkdir()
+        write_private(node.state / "cluster.key", key)
+        node.start()
+    else:
+        node.locations = [one.replace("127.0.0.1", "localhost") for one in node.locations]
+    if change == "address after 1.3":
+        (node.state / WHEREABOUTS_FILE).unlink()
+    assert restart()
+    assert restart()
+    assert node.storectl("cluster", "promote", "--all", "--yes").returncode == 0
+    assert restart() is None
 
 
 @pytest.mark.parametrize(
