@@ -83,7 +83,7 @@ class Activation(msgspec.Struct, frozen=True):
             raise UnavailableError(EXCLUDED)
         if warning := warn_of_two_machines(node.layout):
             self.runtime.emit(TwoNodeCluster(warning))
-        node.waits = None
+        node.end_waiting()
         node.core.gateways.wake()
 
     def _record_start(self) -> None:

@@ -43,6 +43,10 @@ from cluster.topology.tolerance import can_store_body
 RETRY_SECONDS = 1.0  # the longest delay between attempts to finish startup
 IMPORTING = "importing the data of MinIO"
 _SHARES_RETRY_SECONDS = 60.0
+_LACKS_KEY = (
+    "it serves no client, because it cannot get the master key, and its log says why. Until it can, the checks before "
+    "a stop count its drives as out of service"
+)
 _SALVAGE = (
     "the only copy of records that the store needs to start is lost: "
     "stop the node, and save the objects with `storectl salvage`"
@@ -218,10 +222,21 @@ class Node:
             case _:
                 what = "the operator"
         self._has_retired_key = isinstance(error, RetiredKeyError)
+        self._note_key(is_lacking=isinstance(error, SealedError))
         waits = NodeWaits(what, str(error))
         if waits != self.waits:
             self.waits = waits
             self._emit(waits)
+
+    def end_waiting(self) -> None:
+        """Records that the start has finished."""
+        self._note_key(is_lacking=False)
+        self.waits = None
+
+    def _note_key(self, *, is_lacking: bool) -> None:
+        """Lets the other nodes know whether this one waits for its master key."""
+        self.core.stop_gate.lacks_key = is_lacking
+        self.core.local_warnings["master key"] = _LACKS_KEY if is_lacking else ""
 
     def describe_outdated_secrets(self) -> str:
         """Returns what shows that this node was restored from an outdated backup, and the way out, or ""."""

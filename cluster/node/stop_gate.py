@@ -64,6 +64,9 @@ class StopGate:
         gateways: GatewayGroup,
         warnings: Mapping[str, str],
     ) -> None:
+        # A node without the master key lends its drives, but serves no client. If stops counted on those drives, a
+        # rolling restart would go on until no node serves.
+        self.lacks_key = False
         self._warnings = warnings
         self._context = context
         self._peers = peers
@@ -138,6 +141,8 @@ class StopGate:
         is_about_stop = bool(nodes) or intent is not StopIntent.ASK
         unconfirmed, hanging = await self._refresh_view() if is_about_stop else ([], set())
         down = self._drives.find_down() | drives_on(self._context.layout(), unconfirmed)
+        if self.lacks_key and is_about_stop:
+            down |= drives_on(self._context.layout(), [self._context.node_id])
         now = trio.current_time()
         monitor = self._context.write_monitor
         own = rpc.StopOutlook(

@@ -198,6 +198,10 @@ def test_three_nodes_move_to_vault_and_back_under_load(vault, tmp_path):
                 three.wait_logged("the key server")
                 load.wait_for_progress()
                 assert not is_ready(three)
+                # A rolling restart must not go on.
+                assert "cannot get the master key" in " ".join(two.status()["warnings"])
+                refusal = two.storectl("node", "ok-to-stop")
+                assert "is out of service" in " ".join((refusal.stdout + refusal.stderr).split())
             finally:
                 vault.process.send_signal(signal.SIGCONT)
             cluster.wait_connected()
