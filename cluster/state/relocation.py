@@ -38,6 +38,7 @@ _OWN_ENTRIES = (
     "node-key.pem*",
     "node.pem",
     "clock-jump.json",
+    "whereabouts.json",
     "admission",
     "last-backup",
     "last-token",

@@ -42,7 +42,7 @@ class RecoveryPlan(AdminResponse, frozen=True):
     rolled_back_drives: list[AffectedDrive]
     sets: list[AffectedSet]
     survivors: str  # a fingerprint; requests that quote it are refused once the survivors differ
-    warning: str = ""  # a sign of an outdated backup or a restore, which changes what is at stake
+    warning: str = ""  # a sign that an outdated backup, and not a failure, has cost the quorum
     damaged_drives: tuple[AffectedDrive, ...] = ()  # survivors that have lost some keys
 
 

@@ -1,6 +1,6 @@
 """Handles the operations of a forced recovery."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from functools import partial
 from hashlib import blake2b
 
@@ -76,21 +76,7 @@ def _describe_plan(
         damaged_drives=tuple(row for drive, row in drives.items() if drive in survivors.damaged),
         sets=describe_risks(layout, planned),
         survivors=_fingerprint(planned),
-        warning=node.describe_outdated_secrets()
-        or node.describe_unchecked_key()
-        or _warn_of_second_history(statuses, survivors.drives),
-    )
-
-
-def _warn_of_second_history(
-    statuses: Mapping[DriveId, DriveStatus], surviving: Collection[DriveId]
-) -> str:
-    """Returns a warning if a rolled-back drive is given up, because the risks assume that it has not served since."""
-    if all(drive in surviving for drive, status in statuses.items() if status.is_quarantined):
-        return ""
-    return (
-        "if a drive that was rolled back has served clients since, while the newer drives were absent, what they wrote "
-        "and deleted meanwhile IS UNDONE. `storectl salvage` can still copy its objects out"
+        warning=node.describe_outdated_secrets() or node.describe_unchecked_key(),
     )
 
 
