@@ -275,7 +275,11 @@ class MasterKeyKeeper:
         def store() -> None:
             if has_server:
                 note_key_server(directory, keys.current)
-            directory.keep_keys(current, pending, record.retired_keys)
+            # A backup from a rotation restores the current key as the next one, which another rotation displaces.
+            is_restored = keys.current in directory.list_keys()
+            directory.keep_keys(
+                keys.current if is_restored else current, pending, record.retired_keys
+            )
             if not has_server:
                 directory.remove(KEY_SERVER_FILE)
 

@@ -188,6 +188,21 @@ async def test_the_backup_replaces_the_key_server(tmp_path, is_lost):
         assert await one.core.key_encryption_keys.find(used[0]) == used[1]
 
 
+async def test_the_restored_key_outlasts_a_restart_during_the_move_back(tmp_path):
+    server = LocalKeyServer()
+    async with start(tmp_path, "one", server) as one:
+        backup = await rotate(one, on_server=True)
+    restore_backup(backup, one.keyring.directory)
+    server.is_up = False
+    async with start(tmp_path, "one", server) as one:
+        await until(lambda: one.keyring.master_key.server_problem)
+        await one.rotation.start(master_key=True, on_server=False)
+        await one.rotation.confirm()
+        await until(lambda: one.core.vault.keys.pending)
+    async with start(tmp_path, "one", server) as one:
+        assert one.waits is None
+
+
 TRANSIT = {"url": "https://vault:8200", "key": "storectl", "token_file": "/token"}
 
 
