@@ -15,12 +15,18 @@ from cli.output.console import paragraph, print_warning, short_id, show, table
 from cli.output.text import escaped
 from cluster.admin.api import recovery as api
 
+# The survivors cannot know of a second history.
+_UNLESS = (
+    "But if the other drives have ever served without these, after an earlier forced recovery or a restore, all that "
+    "clients changed there IS UNDONE."
+)
 # By what a recovery may undo, from the least to the worst.
 _VERDICTS = {
-    "none": "No acknowledged write or deletion is undone: the survivors include a read quorum for all data.",
+    "none": f"The survivors include a read quorum for all data, so no acknowledged change is undone. {_UNLESS}",
     "deletions": (
         "Acknowledged deletions MAY BE UNDONE: drives that were rolled back may bring deleted keys back. No "
-        "acknowledged write is undone, because the intact drives include a read quorum for all data."
+        "acknowledged write is undone, because the intact drives include a read quorum for all data. "
+        f"{_UNLESS}"
     ),
     "writes": (
         "Acknowledged writes and deletions MAY BE UNDONE: the intact drives are fewer than a read quorum, so a change "

@@ -180,7 +180,7 @@ def test_one_of_two_nodes_is_replaced_after_a_forced_recovery(tmp_path):
             cluster.nodes[2].drive(number).mkdir(parents=True)
         runbook = Runbook(cluster, tmp_path / "usb", names={"store2": name})
         dry_run, recover, *replace, resume = read_entries()[LOST_NODE]
-        assert "No acknowledged write or deletion is undone" in runbook.run_command(dry_run)
+        assert "no acknowledged change is undone" in " ".join(runbook.run_command(dry_run).split())
         assert put(cluster, 0, "/data/new", bytes(100_000)) == 503
         assert f"storectl node retire {name}" in runbook.run_command(recover)
         assert "already" in runbook.run_command(recover)
