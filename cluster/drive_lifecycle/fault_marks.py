@@ -135,6 +135,11 @@ class FaultMarks:
         mark = self.get(drive)
         return mark is not None and mark.kind is FaultKind.ROLLBACK
 
+    def list_given_up(self) -> set[DriveId]:
+        """Returns the drives for which `is_given_up`."""
+        marked = (DriveId(bytes.fromhex(drive)) for drive in self._stored.faults)
+        return set(filter(self.is_given_up, marked))
+
     def acknowledged(self, drive: DriveId) -> int:
         """Returns the highest commit number that the drive is known to have reported as durable, or 0."""
         mark = self.get(drive)

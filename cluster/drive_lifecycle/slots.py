@@ -20,7 +20,7 @@ from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.drive_list import drop_from_list, format_added_drive
-from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMarks
+from cluster.drive_lifecycle.fault_marks import GIVEN_UP, FaultKind, FaultMarks
 from cluster.drive_lifecycle.keeper import DriveNotOpened, SlotKeeper, describe_absent
 from cluster.drive_lifecycle.start_plan import Plan, Slot
 from cluster.drive_lifecycle.witnesses import WATERMARK_SECONDS, heed_witness
@@ -368,15 +368,18 @@ async def open_slots(
     settings: DriveSettings,
     files: FileOps,
     state: Path,
+    given_up: Collection[DriveId] = (),
     search_seconds: float = _SEARCH_SECONDS,
     open_seconds: float = OPEN_SECONDS,
 ) -> AsyncIterator[DriveSlots]:
     """Opens the node's drives and supervises them for the duration of the block.
 
-    `state` is the state directory, which holds the fault marks. If another process has locked a drive, this raises
-    ConfigError inside an exception group.
+    `state` is the state directory, which holds the fault marks. The drives in `given_up` get the mark GIVEN_UP. If
+    another process has locked a drive, this raises ConfigError inside an exception group.
     """
     marks = await runtime.offload(partial(FaultMarks, state))
+    for drive in given_up:
+        await marks.put(drive, GIVEN_UP, runtime.emit)
     async with trio.open_nursery() as nursery:
         slots = DriveSlots(
             plan,

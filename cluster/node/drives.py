@@ -1,6 +1,7 @@
 """Adds drives to a running node, and removes those that have lost their position in the layout."""
 
 import math
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -166,7 +167,7 @@ class NodeDrives:
         while True:
             drives = self._slots.by_id
             layout = self._agreement.current
-            await self._mark_given_up()
+            await self.mark_given_up(self._agreement.current.given_up)
             try:
                 await self._remove_empty_drives()
             except OSError as error:
@@ -178,11 +179,10 @@ class NodeDrives:
                 with trio.move_on_after(_REMOVAL_RETRY_SECONDS if self._find_empty() else math.inf):
                     await self.wait_changed()
 
-    async def _mark_given_up(self) -> None:
-        """Keeps the drives that a forced recovery has given up from serving after the next start."""
-        slots = self._slots
-        for drive in self._agreement.current.given_up.intersection(slots.by_id):
-            await slots.marks.put(drive, GIVEN_UP, self._runtime.emit)
+    async def mark_given_up(self, drives: Collection[DriveId]) -> None:
+        """Keeps those of these drives that belong to this node from serving after the next start."""
+        for drive in self._slots.by_id.keys() & drives:
+            await self._slots.marks.put(drive, GIVEN_UP, self._runtime.emit)
 
     async def _finish_removals(self) -> None:
         await self._remove_empty_drives()

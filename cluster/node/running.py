@@ -299,6 +299,11 @@ class Node:
         if self.copy_refusal and not before:
             self._emit(NodeWaits("the operator: this node is a copy", self.copy_refusal))
 
+    async def remember_exclusion(self) -> None:
+        """Waits until a peer has excluded this node, and then keeps it from serving after a start without peers."""
+        await self.core.excluded.wait()
+        await self.node_drives.mark_given_up(self.slots.by_id)
+
     async def ready(self) -> tuple[bool, str]:
         """Returns whether the node is ready for requests, and a one-line explanation, which is public."""
         reason = self._describe_unreadiness()

@@ -195,9 +195,15 @@ async def _open_drives(
     settings = await runtime.offload(
         partial(drive_settings, start.config, start.plan, background, writes, had_peers=had_peers)
     )
+    given_up = await runtime.offload(start.spare.read_given_up)
     slots = await stack.enter_async_context(
         open_slots(
-            start.plan, runtime, settings=settings, files=start.files, state=start.state.path
+            start.plan,
+            runtime,
+            settings=settings,
+            files=start.files,
+            state=start.state.path,
+            given_up=given_up,
         )
     )
     await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))

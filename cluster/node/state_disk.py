@@ -13,6 +13,7 @@ import trio
 
 from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.statuses import ask_statuses
@@ -68,7 +69,8 @@ class StateDisk:
         self.is_system_disk = self._holds(Path("/"))
         self._needs_spare = False
         self.spare_problem = ""
-        self._kept: tuple[NodeRecord, bool] | None = None  # what `_keep_spare` has last stored
+        # What `_keep_spare` has last stored.
+        self._kept: tuple[NodeRecord, set[DriveId], bool] | None = None
         self._record: NodeRecord | None = None
         self._record_version: tuple[int, int, int] | None = None
         self._lock = trio.Lock()
@@ -122,8 +124,10 @@ class StateDisk:
             has_named_drive = bool(self.sharers.intersection(self._spare.named))
             if self._can_keep_spare and has_named_drive and not self._needs_spare:
                 self._needs_spare = await self._has_other_disks()
+            given_up = self._core.layout.given_up.intersection(self._slots.by_id)
+            given_up |= self._slots.marks.list_given_up()
             try:
-                await self._core.runtime.offload(self._keep_spare)
+                await self._core.runtime.offload(partial(self._keep_spare, given_up))
             except OSError as error:
                 self.spare_problem = f"{self._spare.path} cannot be written ({error.strerror})"
             else:
@@ -147,16 +151,20 @@ class StateDisk:
             disks |= {status.usage.disk for status in await ask_statuses(drives) if status.usage}
         return bool(disks - {_UNKNOWN_DISK, self._disk})
 
-    def _keep_spare(self) -> None:
-        """Updates the spare record if the node record has changed, or the need for a copy. Blocking. Raises OSError."""
+    def _keep_spare(self, given_up: set[DriveId]) -> None:
+        """Updates the spare record if its content has changed, or the need for it. Blocking. Raises OSError."""
         # If the state directory has failed, the copy must stay as it is.
         with suppress(ConfigError):
             record = self._read_record()
             # Until a start has finished, a copy of a node has the record of its original.
             is_own = record is not None and record.directory == self.state.locate()
-            if record is not None and is_own and (record, self._needs_spare) != self._kept:
-                self._spare.keep(record, is_needed=self._needs_spare)
-                self._kept = record, self._needs_spare
+            if (
+                record is not None
+                and is_own
+                and (record, given_up, self._needs_spare) != self._kept
+            ):
+                self._spare.keep(record, given_up, is_needed=self._needs_spare)
+                self._kept = record, given_up, self._needs_spare
 
     def _read_record(self) -> NodeRecord | None:
         """Reads the record only if its file has changed, so that the disk can sleep. Raises ConfigError."""

@@ -21,14 +21,14 @@ from tests.support.waiting import until
 ACTIVE, FAULTY, MISSING = DriveState.ACTIVE, DriveState.FAULTY, DriveState.MISSING
 
 
-def start(root, disks=(1, 2)):
+def start(root, disks=(1, 2), environment=None):
     config = Config(
         drives=tuple(f"{root}/disk{number}/drive" for number in disks),
         state=f"{root}/disk1/state",
         min_free_mib=0,
         min_free_ratio=0,
     )
-    return open_node(config, ShiftedRuntime(), {})
+    return open_node(config, ShiftedRuntime(), environment or {})
 
 
 async def wait_for_states(node, *states):
@@ -123,7 +123,28 @@ async def test_the_spare_record_names_a_drive_that_was_added_after_the_backup(tm
     async with start(tmp_path) as node:
         identity = {"cluster": node.plan.cluster, "node": node.plan.node, "bootstrapped": False}
     spare = SpareRecord(tmp_path / "spare", [first])
-    spare.keep(NodeRecord(**identity, drives={}, added=(added, tmp_path / "gone")), is_needed=True)
+    spare.keep(
+        NodeRecord(**identity, drives={}, added=(added, tmp_path / "gone")), (), is_needed=True
+    )
     state = StateDirectory(tmp_path / "disk1/state")
     spare.restore_added_drives(state)
     assert added in state.read_record().added
+
+
+async def test_the_spare_record_tells_a_disk_with_its_own_state_that_it_was_given_up(tmp_path):
+    environment = {"XDG_STATE_HOME": str(tmp_path / "home")}
+    first = tmp_path / "disk1"
+    async with start(tmp_path, environment=environment) as node:
+        spare = SpareRecord.locate([first / "drive"], environment)
+        spare.keep(node.keyring.directory.read_record(), (), is_needed=True)
+    first.rename(tmp_path / "unmounted")
+    shutil.copytree(tmp_path / "unmounted/state", first / "state")
+    async with start(tmp_path, environment=environment) as node:
+        planned, _ = await prepare_recovery(node.core)
+        await force_recovery(node.core, planned)
+        await until(spare.read_given_up)
+    shutil.rmtree(first)
+    (tmp_path / "unmounted").rename(first)
+    shutil.rmtree(tmp_path / "disk2")
+    async with start(tmp_path, environment=environment) as node:
+        await wait_for_states(node, FAULTY, MISSING)

@@ -105,7 +105,7 @@ def test_a_copy_of_a_node_neither_finds_nor_changes_the_spare_record_of_the_orig
     home = {"XDG_STATE_HOME": str(tmp_path / "home")}
     original, copy = (SpareRecord.locate([tmp_path / name / "drive"], home) for name in "ab")
     record = make_state(tmp_path / "a").read_record()
-    original.keep(record, is_needed=True)
+    original.keep(record, (), is_needed=True)
     assert copy.recall(tmp_path / "b/state", may_join=False) is None
-    copy.keep(make_state(tmp_path / "b").read_record(), is_needed=True)
+    copy.keep(make_state(tmp_path / "b").read_record(), (), is_needed=True)
     assert StateDirectory(original.path).read_record() == record

@@ -6,7 +6,7 @@ import pytest
 
 from cli import exits
 from tests.support.e2e.client import ask
-from tests.support.e2e.cluster import is_ready
+from tests.support.e2e.cluster import is_ready, running_cluster
 from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import running_node
 from tests.support.waiting import block_until
@@ -75,6 +75,22 @@ def test_another_recovery_takes_the_old_disk_back_and_gives_up_the_other(node):
     mount(node, 1)
     node.start()
     block_until(serves_old_disk, describe=node.log.read_text)
+
+
+def test_an_excluded_node_remembers_that_when_it_starts_alone(tmp_path):
+    with running_cluster(tmp_path, nodes=2, drives=1, erasure="1+1") as cluster:
+        first, second = cluster.nodes
+        assert ask(first, "PUT", "/data")[0] == 200
+        assert second.stop() == exits.OK
+        first.wait_logged("is_up=False")
+        assert first.storectl(*RECOVER).returncode == exits.OK
+        second.start()
+        second.wait_logged("was excluded by a forced recovery")
+        first.kill()
+        assert second.stop() == exits.OK
+        second.start()
+        second.wait_logged("a forced recovery has given this drive up")
+        assert ask(second, "GET", "/data")[0] == 503
 
 
 def test_a_recovery_warns_that_a_rolled_back_drive_may_have_served(tmp_path):
