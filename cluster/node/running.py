@@ -98,6 +98,7 @@ class Node:
         self.recent_writes = RecentWrites(core)
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
+        core.stop_gate.lacks_key = True  # the first attempt to get it can take seconds
         self.readiness_veto = ""  # why an extension wants the node to serve without being ready
         self.restored_copy: RecoveredFromCopy | None = None  # if this start has found a live copy
         self.entry_recorded = trio.Event()  # the layout has this start's address and version
