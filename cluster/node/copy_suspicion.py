@@ -27,6 +27,7 @@ from cluster.engine.local.whereabouts import (
     write_whereabouts,
 )
 from cluster.node.core import Core
+from cluster.state.directory import NodeRecord, StateDirectory
 from cluster.state.key_shares import on_all_drives
 from cluster.state.locations import DriveLocation, DriveUrl
 
@@ -46,7 +47,7 @@ class SuspicionLifted(msgspec.Struct, frozen=True):
 class CopySuspicion:
     """Sets and clears `OutboundWork.sign_of_copy`. Call `examine` before the node serves, and then `wait_lifted`."""
 
-    def __init__(self, core: Core, slots: DriveSlots, state: Path) -> None:
+    def __init__(self, core: Core, slots: DriveSlots, state: StateDirectory) -> None:
         self._core = core
         self._slots = slots
         self._state = state
@@ -54,18 +55,18 @@ class CopySuspicion:
         self._was_logged = False
         self._writing = trio.Lock()
 
-    async def examine(
-        self, last_paths: Mapping[DriveId, DriveLocation], *, is_enabled: bool
-    ) -> None:
+    async def examine(self, *, is_enabled: bool) -> None:
         """Sets `sign_of_copy` if the drives seem to have been copied or moved since they last recorded where they are.
 
-        `last_paths` are the paths of the last start, from the state directory. They stand in if no drive has a record.
-        `is_enabled` is the setting node.suspect_copies.
+        The paths of the last start, from the state directory, stand in if no drive has a record. `is_enabled` is the
+        setting node.suspect_copies.
         """
-        self._hardware = await self._core.runtime.offload(list_hardware_addresses)
+        offload = self._core.runtime.offload
+        record = await offload(self._state.read_record)
+        self._hardware = await offload(list_hardware_addresses)
         if is_enabled:
-            sign = await self._examine_directories(last_paths)
-            self._core.outbound.sign_of_copy = sign or await self._examine_url(last_paths)
+            sign = await self._examine_directories(record.drives if record else {})
+            self._core.outbound.sign_of_copy = sign or await self._examine_url(record)
 
     async def _examine_directories(self, last_paths: Mapping[DriveId, DriveLocation]) -> str:
         """Returns a sign that the drives which are directories were copied or moved, or ""."""
@@ -88,18 +89,22 @@ class CopySuspicion:
             await on_all_drives(list(known), lambda root: write_whereabouts(root, known[root]))
         return sign
 
-    async def _examine_url(self, last_paths: Mapping[DriveId, DriveLocation]) -> str:
+    async def _examine_url(self, record: NodeRecord | None) -> str:
         """Returns a sign that the first drive at a URL was copied or moved, or ""."""
         slot = self._find_url_slot()
         if slot is None or self._slots.plan.is_new:
             return ""
-        state = self._state
-        (recorded,) = await on_all_drives([state], read_whereabouts)
-        known = recorded or Whereabouts(path=str(last_paths.get(slot.member.drive, "")))
-        if recorded is None:  # this start overwrites `last_paths`
-            await on_all_drives([state], lambda root: write_whereabouts(root, known))
+        state = self._state.path
+        place = await self._core.runtime.offload(self._state.locate)
+        if record is None or (record.directory and record.directory.inode != place.inode):
+            known = Whereabouts(path="")
+        else:
+            (recorded,) = await on_all_drives([state], read_whereabouts)
+            known = recorded or Whereabouts(path=str(record.drives.get(slot.member.drive, "")))
+        # This start overwrites the node record, so the evidence has to be kept for the next one.
+        await on_all_drives([state], lambda root: write_whereabouts(root, known))
         if not known.path:
-            return f"the state directory is new, so the drive at {slot.path} may be a restored dump"
+            return f"the state directory is new or a copy, so the drive at {slot.path} may be a restored dump"
         return find_move({state: known}, {state: self._locate_url(slot)})
 
     def _find_url_slot(self) -> Slot | None:
@@ -179,5 +184,5 @@ class CopySuspicion:
         async with self._writing:
             done = await on_all_drives(self._slots.find_open_directories(), record)
             if slot := self._find_url_slot():
-                done += await on_all_drives([self._state], partial(record_url, slot))
+                done += await on_all_drives([self._state.path], partial(record_url, slot))
         return 2 * done.count(True) > len(done)

@@ -344,9 +344,8 @@ async def _start_core(
     core: Core, config: Config, state: StateDirectory, slots: DriveSlots, nursery: trio.Nursery
 ) -> CopySuspicion:
     """Starts the core's services, but first turns outbound work off if the drives were copied or moved."""
-    suspicion = CopySuspicion(core, slots, state.path)
-    record = await core.runtime.offload(state.read_record)
-    await suspicion.examine(record.drives if record else {}, is_enabled=config.suspect_copies)
+    suspicion = CopySuspicion(core, slots, state)
+    await suspicion.examine(is_enabled=config.suspect_copies)
     await core.agreement.open()
     for drive in slots.drives:
         if drive.incarnations is not None:

@@ -184,7 +184,9 @@ def test_the_guide(server, make_node, tmp_path, monkeypatch):
     assert not any(entries.values())
 
 
-@pytest.mark.parametrize("change", ["address", "address after 1.3", "state directory"])
+@pytest.mark.parametrize(
+    "change", ["address", "address after 1.3", "state directory", "copied state"]
+)
 def test_a_node_that_may_run_on_a_dump_does_no_outbound_work(server, make_node, change):
     def restart():
         assert node.stop() == 0
@@ -200,6 +202,10 @@ def test_a_node_that_may_run_on_a_dump_does_no_outbound_work(server, make_node, 
         shutil.rmtree(node.state)
         node.state.mkdir()
         write_private(node.state / "cluster.key", key)
+        node.start()
+    elif change == "copied state":
+        assert node.stop() == 0
+        shutil.copytree(node.state.rename(node.root / "original"), node.state)
         node.start()
     else:
         node.locations = [one.replace("127.0.0.1", "localhost") for one in node.locations]
