@@ -37,7 +37,6 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
             "own entry": partial(
                 member.with_each_identity, partial(member.keep_entry, recorded, node.plan)
             ),
-            "exclusion": node.remember_exclusion,
             "certificate": partial(member.with_each_identity, member.renew),
         }
     else:

@@ -287,6 +287,7 @@ async def _meet_peers(start: _Start, node: Node, nursery: trio.Nursery) -> None:
         return
     # Peers that start at the same time may have to learn from this node that they are outdated.
     nursery.start_soon(keep_all_running, {"joining": node.member.serve_joining}, start.runtime.emit)
+    nursery.start_soon(node.remember_exclusion)
     await core.wait_quorum(_PEERS_SECONDS)
     later_history = LaterHistory(core, node.slots, node.member, start.options)
     if not start.plan.forming:

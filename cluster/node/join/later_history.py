@@ -111,7 +111,8 @@ class LaterHistory:
         self._refuse_if_outdated()
 
     def _refuse_if_outdated(self) -> None:
-        if self._missed_event:
+        # An excluded node serves nothing anyway, and has other advice.
+        if self._missed_event and not self._core.excluded.is_set():
             raise ConfigError(
                 f"this node was restored from a copy that was made before {self._missed_event}, so it would serve an "
                 f"outdated store. {_WAY_OUT}"
@@ -150,6 +151,9 @@ class LaterHistory:
         """Compares what other nodes have shown with the current layout. If that is unknown, it keeps it for later."""
         core = self._core
         callers = dict(core.copies.strangers)
+        if any(core.me in layout.given_up_nodes for layout in self._layouts):
+            core.excluded.set()
+            core.on_peer_news()
 
         def describe(own: Layout) -> str:
             authority = self._member.identity.authority
