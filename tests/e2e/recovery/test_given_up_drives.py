@@ -6,8 +6,9 @@ import pytest
 
 from cli import exits
 from tests.support.e2e.client import ask
-from tests.support.e2e.cluster import is_ready, running_cluster
+from tests.support.e2e.cluster import is_ready
 from tests.support.e2e.commands import json_output
+from tests.support.e2e.identical_nodes import identical_nodes, wait_for_one_cluster
 from tests.support.e2e.node import running_node
 from tests.support.waiting import block_until
 
@@ -77,17 +78,23 @@ def test_another_recovery_takes_the_old_disk_back_and_gives_up_the_other(node):
     block_until(serves_old_disk, describe=node.log.read_text)
 
 
-def test_an_excluded_node_remembers_that_when_it_starts_alone(tmp_path):
-    with running_cluster(tmp_path, nodes=2, drives=1, erasure="1+1") as cluster:
-        first, second = cluster.nodes
+@pytest.mark.parametrize("has_replacement", [False, True])
+def test_an_excluded_node_remembers_that_when_it_starts_alone(tmp_path, has_replacement):
+    with identical_nodes(tmp_path, 3) as (first, second, third):
+        for node in first, second, third:
+            node.arguments = node.arguments[:-1]  # the third is no seed
+        for node in first, second:
+            node.start(wait=False)
+        wait_for_one_cluster(first, second)
         assert ask(first, "PUT", "/data")[0] == 200
         assert second.stop() == exits.OK
         first.wait_logged("is_up=False")
         assert first.storectl(*RECOVER).returncode == exits.OK
+        if has_replacement:
+            third.start()
         second.start()
         second.wait_logged("was excluded by a forced recovery")
-        first.kill()
-        assert second.stop() == exits.OK
+        assert first.stop() == second.stop() == exits.OK
         second.start()
         second.wait_logged("a forced recovery has given this drive up")
         assert ask(second, "GET", "/data")[0] == 503
