@@ -96,7 +96,7 @@ class CopySuspicion:
             return ""
         state = self._state.path
         place = await self._core.runtime.offload(self._state.locate)
-        if record is None or (record.directory and record.directory.inode != place.inode):
+        if record is None or record.directory not in {None, place}:
             known = Whereabouts(path="")
         else:
             (recorded,) = await on_all_drives([state], read_whereabouts)
