@@ -85,13 +85,17 @@ async def read_pod(client: KubernetesClient, name: str) -> Pod:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
         return Pod(name=name, is_leaving=True)
+    permit = pod.metadata.labels.get(_LABEL, "")
+    is_leaving = pod.metadata.deletion_timestamp is not None
+    if is_leaving and permit == "alone":
+        permit = ""  # it is used up, but the label must stay, because a pod without a node reads it before it stops
     return Pod(
         name=name,
         version=pod.metadata.resource_version,
         machine=pod.spec.node_name,
-        permit=pod.metadata.labels.get(_LABEL, ""),
+        permit=permit,
         is_ready=_Condition("Ready", "True") in pod.status.conditions,
-        is_leaving=pod.metadata.deletion_timestamp is not None,
+        is_leaving=is_leaving,
     )
 
 

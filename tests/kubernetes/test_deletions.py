@@ -180,16 +180,26 @@ def test_a_store_that_has_never_formed_is_corrected(release):
 
 
 def test_a_pod_without_a_node_is_drained_if_the_store_can_spare_it(release):
+    """The pod learns of its eviction late, as on a busy machine, when the guards have already seen it."""
     release.start()
     release.upgrade("--set 'idle={0}'")
     end_pod(release, 0, "kubectl delete pod storectl-0 --wait=false")
     release.wait_running(0)
     release.wait_evictable(0)
     machine = release.pod(0)["spec"]["nodeName"]
-    try:
-        drain(machine)
-    finally:
-        run(f"kubectl uncordon {machine}")
+    pattern = f"^python3 .* --peer-address=storectl-0.*{release.namespace}"
+    entrypoint = run(f"pgrep --full '{pattern}'")
+    with ThreadPoolExecutor(1) as pool:
+        run(f"kill -STOP {entrypoint}")
+        waiting_drain = pool.submit(drain, machine)
+        try:
+            release.wait(lambda: "deletionTimestamp" in release.pod(0)["metadata"])
+            time.sleep(HOLD_SECONDS)
+            assert release.pod(0)["metadata"]["labels"].get("storectl/evictable") == "alone"
+        finally:
+            run(f"kill -CONT {entrypoint}")
+            waiting_drain.result()
+            run(f"kubectl uncordon {machine}")
 
 
 def test_a_single_pod_is_updated_but_does_not_follow_a_drain(release):

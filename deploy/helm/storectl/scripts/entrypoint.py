@@ -149,7 +149,7 @@ class Departure:
         self.is_store_too_small = False  # ever to spare this pod
         self.guard = read_mounted(CONFIG / "guard")
         self.hold = ""  # why the pod stays beyond the time limit
-        # The guards withdraw the permit as soon as they see the deletion, and the kubelet may not have seen it yet.
+        # The kubelet may not have seen a new permit yet, and the API server may not answer.
         labels = self.read_object("pods", pod.name).get("metadata", {}).get("labels", {})
         self.was_spare = "alone" in {labels.get("storectl/evictable"), read_mounted(PERMIT)}
 
