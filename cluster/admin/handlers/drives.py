@@ -25,7 +25,7 @@ from cluster.drives.drive import ANSWERING
 from cluster.layout.names import name_of
 from cluster.node.running import Node
 from cluster.topology.changes.checked import as_checked, rechecking
-from cluster.topology.changes.drive_list import set_drive_state
+from cluster.topology.changes.drive_list import cancel_retirement, set_drive_state
 from cluster.topology.changes.members import require_imported
 
 _NOT_REBUILT = (
@@ -231,7 +231,7 @@ async def _cancel_retirement(
     context: AdminContext, request: api.CancelDriveRetirement
 ) -> api.DriveInfo:
     drive = await _find(context.node, request.drive)
-    change = partial(set_drive_state, drives=[drive.ref.drive], state="active")
+    change = partial(cancel_retirement, drive=drive.ref.drive)
     await context.node.core.agreement.propose(context.node.registers, change)
     return describe_drive(context.node.layout, drive)
 

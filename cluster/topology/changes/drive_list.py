@@ -61,6 +61,19 @@ def set_drive_state(
     return next_epoch(layout, drives=tuple(entries))
 
 
+def cancel_retirement(layout: Layout, drive: DriveId) -> Layout:
+    """Returns a drive to use. Raises as `set_drive_state` does, and WrongStepError if the retirement has emptied it.
+
+    Its node removes an emptied drive without asking again, so the cancellation might have no effect.
+    """
+    if is_retiring(layout, drive) and drive not in placed_drives(layout):
+        raise WrongStepError(
+            f"drive {drive.hex()[:8]} is already empty, and its node removes it. "
+            "To use its disk again, empty the directory afterwards, and run `storectl drive add`"
+        )
+    return set_drive_state(layout, [drive], "active")
+
+
 def replace_everywhere(
     layout: Layout,
     old: DriveId,

@@ -13,7 +13,8 @@ from cluster.layout.members import DriveEntry
 from cluster.layout.partitions import SYSTEM, Code, CodeChange, Partition, Position
 from cluster.topology.changes.checked import OutdatedCheckError, as_checked
 from cluster.topology.changes.code import begin_code_change
-from cluster.topology.changes.drive_list import set_drive_state
+from cluster.topology.changes.drive_list import cancel_retirement, set_drive_state
+from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.outcome import expect_layout
 from cluster.topology.planning import plan_assignment, with_plan
 from cluster.topology.remaining import remaining_tolerance
@@ -114,3 +115,13 @@ def test_a_check_is_void_after_another_retirement_or_code():
     for now in retire(layout, "a1"), begin_code_change(layout, Code(3, 1)):
         with pytest.raises(OutdatedCheckError):
             change(now)
+
+
+def test_a_retirement_can_be_cancelled_only_until_the_drive_is_empty():
+    drive = ref("d0").drive
+    for row in "a0 b0 d0", "a0 b0 d0>c0", "a0 b0 d0~c0":
+        kept = cancel_retirement(retire(store(row, 2, 1), "d0"), drive)
+        assert kept.entries[drive].state == "active"
+    emptied = retire(store("a0 b0 c0", 2, 1, spares="d0"), "d0")
+    with pytest.raises(WrongStepError, match="already empty"):
+        cancel_retirement(emptied, drive)

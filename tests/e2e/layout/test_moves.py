@@ -66,10 +66,12 @@ def test_a_move_is_paused_throttled_and_reversed_across_restarts(tmp_path):
             wait_settled(node, 6)
             wait_until(node, lambda: len(json_output(node, "drive", "list")) == 6)
 
+            run(node, "heal", "speed", CRAWL)  # or the retirement could end before it is cancelled
             add_drive(node, 8)
             leaving = json_output(node, "drive", "retire", str(node.drive(1)), "--yes", "--no-wait")
             wait_moving(node)
             json_output(node, "drive", "retire", leaving[0]["old"]["drive"], "--stop")
+            run(node, "heal", "speed", "max")
             wait_settled(node, 7)
         assert min(shares_of(node).values()) > 0.8
         assert not ledger.failures
