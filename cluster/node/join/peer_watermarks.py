@@ -61,6 +61,9 @@ class PeerWatermarks:
         watch = ActivityWatch(core.activity)
         while True:
             await trio.sleep(WATERMARK_SECONDS)
+            await (
+                core.peers.wait_current()
+            )  # the pings rest if another node has coordinated the writes
             await self.store(core)
             await watch.rest()
 
