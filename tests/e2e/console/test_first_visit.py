@@ -29,7 +29,7 @@ def test_the_s3_port_leads_to_the_console_and_that_to_the_docs(console, node):
         page.get_by_role("link", name="Documentation").click()
     docs = opened.value
     docs.get_by_role("link", name="Use the web console").click()
-    expect(docs.get_by_role("heading", name="Read the overview")).to_be_visible()
+    expect(docs.get_by_role("heading", name="Replace a failed drive")).to_be_visible()
     expect(docs.get_by_role("img").first).not_to_have_js_property("naturalWidth", 0)
     docs.goto(f"{node.admin_url}/docs/")
     expect(docs.get_by_role("link", name="Use the web console")).to_be_visible()
