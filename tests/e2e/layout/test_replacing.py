@@ -234,14 +234,16 @@ def operate_on_another_node(asked, owner):
     json_output(asked, "heal", "pause")  # so that the new drive receives no data
     owner.drive(3).mkdir()
     spare = send_request(asked.state, AddDrive(str(owner.drive(3)), node=name)).drive
-    assert state_of(asked, spare) == state_of(owner, spare) == "free"
-    assert send_request(asked.state, RetireDrive(spare)).moves == 0
+    for node in (asked, owner):
+        assert send_request(node.state, GetDrive(spare)).node == int(name)
+    # A pause stops only the copying, so the drive may have been given a position already.
+    assert send_request(asked.state, RetireDrive(spare)).old.drive == spare
+    json_output(asked, "heal", "resume")
 
     def is_listed(node):
         return spare in {row.drive for row in send_request(node.state, ListDrives())}
 
     block_until(lambda: not is_listed(asked) and not is_listed(owner))
-    json_output(asked, "heal", "resume")
 
     assert send_request(asked.state, SetMaintenance("on", force=True, node=name)).ok
     assert not is_ready(owner)
