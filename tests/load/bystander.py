@@ -117,7 +117,7 @@ def _running_storectl(root: Path, switch: Switch, machines: int, source: Path | 
         return
     workers = fitting_workers(usable_cores(), memory_bytes())  # the default
     node = switch.place(0, source).node(
-        root / "node0", 1, _KEYS, free_port(), f"--workers={workers}"
+        root / "node0", 1, _KEYS, free_port(), "--bootstrap=1", f"--workers={workers}"
     )
     node.stays_quiet = True
     try:
