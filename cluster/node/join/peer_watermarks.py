@@ -61,9 +61,8 @@ class PeerWatermarks:
         watch = ActivityWatch(core.activity)
         while True:
             await trio.sleep(WATERMARK_SECONDS)
-            await (
-                core.peers.wait_current()
-            )  # the pings rest if another node has coordinated the writes
+            # The pings rest if another node has coordinated the writes.
+            await core.peers.wait_current()
             await self.store(core)
             await watch.rest()
 
