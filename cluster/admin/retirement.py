@@ -10,14 +10,17 @@ from functools import partial
 import attrs
 
 from cluster.admin.api.nodes import DegradedSet, NodeRetirement
+from cluster.admin.known_drives import KnownDrive
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
+from cluster.drives.drive import ANSWERING
 from cluster.healing.rebalance.removal import find_shortage
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
+from cluster.topology.changes.drive_list import is_retiring
 from cluster.topology.changes.members import is_in_use
 from cluster.topology.tolerance import tolerates
 
@@ -72,6 +75,30 @@ def _find_absent_replacements(node: Node, drives: Collection[DriveId]) -> set[Dr
         if position.previous is not None and position.previous.drive not in down
     }
     return undone.intersection(drives, down)
+
+
+def check_node_keeps_drive(
+    node: Node, layout: Layout, old: KnownDrive, drives: Collection[KnownDrive]
+) -> None:
+    """Raises ConfigError unless the node of `old` keeps another of the `drives`, on which it can record the removal.
+
+    A node that is down records it when it returns, so its drives need not answer now.
+    """
+    host = old.ref.node
+    staying = [
+        drive
+        for drive in drives
+        if drive.ref.node == host
+        and drive.ref != old.ref
+        and not is_retiring(layout, drive.ref.drive)
+    ]
+    if node.core.is_up(host):
+        staying = [drive for drive in staying if drive.status.state in ANSWERING]
+    if not staying:
+        raise ConfigError(
+            f"{old.name} cannot be retired, because node {old.node_name} would have no drive in service. Add or "
+            f"replace a drive there first, or run `storectl node retire {old.node_name}`"
+        )
 
 
 def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:

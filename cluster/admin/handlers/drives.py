@@ -15,7 +15,7 @@ from cluster.admin.replacement import (
     plan_replacement,
     start_replacement,
 )
-from cluster.admin.retirement import check_retirement
+from cluster.admin.retirement import check_node_keeps_drive, check_retirement
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.state_disks import check_disk_is_freed, check_new_drive
 from cluster.base.errors import ConfigError, UnavailableError
@@ -211,6 +211,7 @@ async def _retire(
     if not has_begun:
         require_imported(node.layout)
         checked = await check_retirement(node, [old.ref.drive], old.name, force=request.force)
+        check_node_keeps_drive(node, checked, old, drives)
         if not request.force:
             leaving = {
                 old.ref,

@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.support.e2e.cluster import Place, running_cluster
+from tests.support.e2e.commands import id_of
 from tests.support.e2e.node import NO_RESERVE
 from tests.support.waiting import block_until
 
@@ -25,8 +26,7 @@ def test_a_zone_may_stop_and_keeps_a_drive_when_all_are_retired_at_once(tmp_path
         assert "zone" in third.storectl("node", "ok-to-stop", "--zone", "z").stderr
 
         def retire(node):
-            command = "drive", "retire", str(node.drive(1)), "--yes", "--no-wait"
-            return node.storectl(*command)
+            return node.storectl("node", "retire", str(id_of(node)), "--yes", "--no-wait")
 
         with ThreadPoolExecutor() as pool:
             (refused,) = (one for one in pool.map(retire, (first, second)) if one.returncode)

@@ -197,6 +197,27 @@ def test_the_command_does_not_wait_for_ever_for_an_object_that_is_beyond_repair(
         block_until(lambda: all(row["is_complete"] for row in json_output(node, "drive", "list")))
 
 
+def test_a_node_keeps_a_drive_that_can_record_a_retirement(tmp_path):
+    with running_cluster(tmp_path, nodes=4, drives=2, erasure="2+1") as cluster:
+        asked, *_, owner = cluster.nodes
+        first, second = (json_output(owner, "drive", "info", str(owner.drive(n))) for n in (1, 2))
+
+        def check_refused(drive):
+            status, why = refused(asked, "drive", "retire", drive["drive"], "--yes", "--force")
+            assert status == exits.CONFIG
+            assert f"storectl node retire {drive['node_name']}" in why
+
+        lose_directory(owner.drive(2))
+        block_until(lambda: state_of(asked, second["drive"]) == "missing")
+        check_refused(first)
+        json_output(asked, "drive", "retire", second["drive"], "--yes", "--no-wait")
+        check_refused(first)
+        owner.kill()
+        block_until(lambda: state_of(asked, first["drive"]) != "active")
+        check_refused(first)
+        json_output(asked, "node", "retire", first["node_name"], "--yes", "--no-wait")
+
+
 def operate_on_another_node(asked, owner):
     """Requests about the drives of `owner` go to `asked`, which forwards them."""
     name, path = str(id_of(owner)), str(owner.drive(2))
