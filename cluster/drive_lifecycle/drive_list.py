@@ -131,8 +131,7 @@ def format_added_drive(
         write_format(path, form, files)
     except OSError as error:
         raise ConfigError(f"{path} cannot be formatted: {error}") from error
-    if others:
-        _require_stored(changed, others, files)
+    _require_stored(changed, others, files)
     return changed
 
 
@@ -156,10 +155,7 @@ def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> Non
 def drop_from_list(
     plan: Plan, drive: DriveId, others: Sequence[DriveLocation], files: FileOps
 ) -> Plan:
-    """Removes a drive from the list permanently, leaving its directory untouched.
-
-    Raises ConfigError unless one of the `others` has stored that, because the next start would bring the drive back.
-    """
+    """Removes a drive from the list permanently, leaving its directory untouched. Raises ConfigError."""
     slots = tuple(slot for slot in plan.slots if slot.member.drive != drive)
     changed = replace(plan, slots=slots, revision=plan.revision + 1)
     _require_stored(changed, others, files)
@@ -167,8 +163,8 @@ def drop_from_list(
 
 
 def _require_stored(plan: Plan, others: Sequence[DriveLocation], files: FileOps) -> None:
-    """Writes the new drive list to the `others`. Raises ConfigError if none has stored it."""
-    if not store_list(plan, others, files):
+    """Writes the new drive list to the `others`. Raises ConfigError if there are some, and none has stored it."""
+    if others and not store_list(plan, others, files):
         raise ConfigError(
             "none of the node's drives could store the new list of drives: `cluster status` shows their state"
         )

@@ -195,7 +195,11 @@ class NodeDrives:
         return (leaving - placed_drives(layout)).intersection(self._slots.by_id)
 
     async def _remove_empty_drives(self) -> None:
+        """Removes the empty drives, or leaves them retiring while no other drive can record that.
+
+        The next start would undo such a removal, and the drive would be filled as a new one.
+        """
         for drive in self._find_empty():
-            # If no drive can record the removal, this drive stays, without a position.
-            with suppress(ConfigError):
-                await self.remove(drive)
+            if self._slots.find_open_roots(without=drive):
+                with suppress(ConfigError):
+                    await self.remove(drive)

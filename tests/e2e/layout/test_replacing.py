@@ -27,6 +27,7 @@ from tests.support.e2e.client import client_of
 from tests.support.e2e.cluster import is_ready, running_cluster
 from tests.support.e2e.commands import id_of, json_output, refused
 from tests.support.e2e.filling import body_of, fill_small_drives
+from tests.support.e2e.moves import count_moves, wait_until
 from tests.support.e2e.node import NodeProcess, lose_directory, running_node
 from tests.support.e2e.shard_damage import damage
 from tests.support.waiting import block_until
@@ -216,6 +217,47 @@ def test_a_node_keeps_a_drive_that_can_record_a_retirement(tmp_path):
         block_until(lambda: state_of(asked, first["drive"]) != "active")
         check_refused(first)
         json_output(asked, "node", "retire", first["node_name"], "--yes", "--no-wait")
+
+
+def replace_on(host, old):
+    """Replaces a drive with a new directory of `host`, and returns the id of the new drive."""
+    directory = host.root / "new"
+    directory.mkdir()
+    request = ReplaceDrive(old, str(directory), node=str(id_of(host)), force=True)
+    return send_request(host.state, request).drive
+
+
+@pytest.mark.long
+def test_the_replaced_only_drive_of_a_node_does_not_rejoin_after_a_restart(tmp_path):
+    with running_cluster(tmp_path, nodes=4, drives=1, erasure="2+1") as cluster:
+        *_, host, owner = cluster.nodes
+        old = json_output(owner, "drive", "info", str(owner.drive(1)))["drive"]
+        replace_on(host, old)
+        wait_until(owner, lambda: not count_moves(owner))
+        owner.kill()
+        owner.start()
+        assert send_request(owner.state, GetDrive(old)).is_retiring
+
+
+@pytest.mark.long
+def test_the_dead_only_drives_of_two_nodes_are_rebuilt_on_other_nodes(tmp_path):
+    with running_cluster(tmp_path, nodes=5, drives=1, erasure="2+2") as cluster:
+        asked, owners = cluster.nodes[0], cluster.nodes[3:]
+        old = [json_output(one, "drive", "info", str(one.drive(1)))["drive"] for one in owners]
+        json_output(asked, "heal", "pause")  # so that the new nodes take nothing over by themselves
+        token = cluster.token(0, "--uses=2")
+        hosts = [cluster.join(tmp_path / f"node{number}", 1, token) for number in (5, 6)]
+        cluster.wait_connected()
+        for owner in owners:
+            lose_directory(owner.drive(1))
+        block_until(
+            lambda: {state_of(host, drive) for host in hosts for drive in old} == {"missing"}
+        )
+        new = list(map(replace_on, hosts, old))
+        json_output(asked, "heal", "resume")
+        wait_until(
+            asked, lambda: all(send_request(asked.state, GetDrive(one)).is_complete for one in new)
+        )
 
 
 def operate_on_another_node(asked, owner):

@@ -199,28 +199,6 @@ async def test_a_dead_drive_can_be_removed(machine):
         assert new in slots.by_id
 
 
-async def test_a_drive_stays_while_no_other_can_record_its_removal(machine):
-    async with machine.open():
-        pass
-    for number in 1, 2:
-        machine.directory(number).rename(machine.root / f"away{number}")
-    async with machine.open() as slots:
-        await until(slots, "active", "missing", "missing")
-        working, _, missing = slots.by_id
-        with pytest.raises(ConfigError, match="could store the new list"):
-            await slots.remove(working)
-        machine.directory(0).rename(machine.root / "away0")
-        await until(slots, "missing", "missing", "missing")
-        with pytest.raises(ConfigError, match="could store the new list"):
-            await slots.remove(missing)
-        for number in range(3):
-            (machine.root / f"away{number}").rename(machine.directory(number))
-        await until(slots, "active", "active", "active")
-        await slots.remove(working)
-    async with machine.open() as slots:
-        assert working not in slots.by_id
-
-
 @pytest.mark.parametrize("lost", ["shards", "shards/3a", "shards/ff"])
 async def test_lost_shard_directories_are_recreated(machine, lost):
     kept, directory = machine.directory(0) / "shards/00/kept", machine.directory(0) / lost
