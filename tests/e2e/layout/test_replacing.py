@@ -27,7 +27,7 @@ from tests.support.e2e.client import client_of
 from tests.support.e2e.cluster import is_ready, running_cluster
 from tests.support.e2e.commands import id_of, json_output, refused
 from tests.support.e2e.filling import body_of, fill_small_drives
-from tests.support.e2e.moves import count_moves, wait_until
+from tests.support.e2e.moves import wait_until
 from tests.support.e2e.node import NodeProcess, lose_directory, running_node
 from tests.support.e2e.shard_damage import damage
 from tests.support.waiting import block_until
@@ -233,7 +233,9 @@ def test_the_replaced_only_drive_of_a_node_does_not_rejoin_after_a_restart(tmp_p
         *_, host, owner = cluster.nodes
         old = json_output(owner, "drive", "info", str(owner.drive(1)))["drive"]
         replace_on(host, old)
-        wait_until(owner, lambda: not count_moves(owner))
+        wait_until(owner, lambda: send_request(owner.state, GetDrive(old)).set is None)
+        wait_until(owner, lambda: state_of(owner, old) != "leaving")
+        json_output(owner, "layout", "apply", "--yes")  # the layout forgets the removed drives
         owner.kill()
         owner.start()
         assert send_request(owner.state, GetDrive(old)).is_retiring
