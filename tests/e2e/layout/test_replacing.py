@@ -219,11 +219,11 @@ def test_a_node_keeps_a_drive_that_can_record_a_retirement(tmp_path):
         json_output(asked, "node", "retire", first["node_name"], "--yes", "--no-wait")
 
 
-def replace_on(host, old):
+def replace_on(host, old, **options):
     """Replaces a drive with a new directory of `host`, and returns the id of the new drive."""
     directory = host.root / "new"
     directory.mkdir()
-    request = ReplaceDrive(old, str(directory), node=str(id_of(host)), force=True)
+    request = ReplaceDrive(old, str(directory), node=str(id_of(host)), force=True, **options)
     return send_request(host.state, request).drive
 
 
@@ -255,7 +255,11 @@ def test_the_dead_only_drives_of_two_nodes_are_rebuilt_on_other_nodes(tmp_path):
         block_until(
             lambda: {state_of(host, drive) for host in hosts for drive in old} == {"missing"}
         )
-        new = list(map(replace_on, hosts, old))
+        # Once the first replacement changes the layout, the store may be unable to show that the second is harmless.
+        new = [
+            replace_on(host, drive, accept_data_loss=True)
+            for host, drive in zip(hosts, old, strict=True)
+        ]
         json_output(asked, "heal", "resume")
         wait_until(
             asked, lambda: all(send_request(asked.state, GetDrive(one)).is_complete for one in new)
