@@ -245,7 +245,7 @@ def test_the_replaced_only_drive_of_a_node_does_not_rejoin_after_a_restart(tmp_p
 def test_the_dead_only_drives_of_two_nodes_are_rebuilt_on_other_nodes(tmp_path):
     with running_cluster(tmp_path, nodes=5, drives=1, erasure="2+2") as cluster:
         asked, owners = cluster.nodes[0], cluster.nodes[3:]
-        old = [json_output(one, "drive", "info", str(one.drive(1)))["drive"] for one in owners]
+        old = [json_output(node, "drive", "info", str(node.drive(1)))["drive"] for node in owners]
         json_output(asked, "heal", "pause")  # so that the new nodes take nothing over by themselves
         token = cluster.token(0, "--uses=2")
         hosts = [cluster.join(tmp_path / f"node{number}", 1, token) for number in (5, 6)]
@@ -262,7 +262,8 @@ def test_the_dead_only_drives_of_two_nodes_are_rebuilt_on_other_nodes(tmp_path):
         ]
         json_output(asked, "heal", "resume")
         wait_until(
-            asked, lambda: all(send_request(asked.state, GetDrive(one)).is_complete for one in new)
+            asked,
+            lambda: all(send_request(asked.state, GetDrive(drive)).is_complete for drive in new),
         )
 
 
