@@ -21,6 +21,9 @@ from cluster.layout.position_set import NO_POSITIONS, PositionSet
 # without it, so that one machine with slower disks does not cost all objects their redundancy.
 _SLACK_SECONDS = 0.05
 _COSTLY_SLACK_SECONDS = 2.0
+# Distance explains a round trip up to this long, which reaches the other side of the earth. The rest is spent in the
+# queues of a slow node or link, and must not excuse its drives.
+_LONGEST_ROUND_TRIP_SECONDS = 0.3
 _LEAK = 0.25  # the seconds of lag that are forgiven in each second without any
 _FIRST_HOLD_SECONDS = 2.0
 _LONGEST_HOLD_SECONDS = 32.0
@@ -66,6 +69,11 @@ class BusyTime(NamedTuple):
     round_trip: float  # see Drive.cost
     factor: float
 
+    def find_limit(self, usual: float) -> float:
+        """Returns for how many seconds the drive may be busy, if the others were for `usual` seconds."""
+        distance = min(self.round_trip, _LONGEST_ROUND_TRIP_SECONDS)
+        return self.factor * (usual + distance)
+
 
 def find_laggards(times: Sequence[BusyTime], *, fewest: int, needed: int) -> PositionSet:
     """Returns the positions that were far busier than each of the others.
@@ -88,7 +96,7 @@ def find_laggards(times: Sequence[BusyTime], *, fewest: int, needed: int) -> Pos
             continue
         usual = others[-1].seconds
         slack = _SLACK_SECONDS if count >= needed else _COSTLY_SLACK_SECONDS
-        if all(time.seconds > time.factor * (usual + time.round_trip) + slack for time in slower):
+        if all(time.seconds > time.find_limit(usual) + slack for time in slower):
             return PositionSet.of(time.position for time in slower)
     return NO_POSITIONS
 

@@ -40,9 +40,17 @@ def test_laggards(local, remote, laggards):
     assert find_laggards(times, fewest=4, needed=5).bitmap == laggards
 
 
-def test_a_distant_drive_is_no_laggard():
+@pytest.mark.parametrize("round_trip", [0.1, 0.3])
+def test_a_distant_drive_is_no_laggard(round_trip):
     times = [BusyTime(0.002, position, 0.001, 4) for position in range(5)]
-    assert not find_laggards([*times, BusyTime(0.3, 5, 0.1, 4)], fewest=4, needed=5)
+    distant = BusyTime(3 * round_trip, 5, round_trip, 4)
+    assert not find_laggards([*times, distant], fewest=4, needed=5)
+
+
+def test_the_slow_pings_of_a_starved_node_do_not_excuse_its_drives():
+    healthy = [BusyTime(0.2, position, 0.001, 6) for position in range(4)]
+    starved = [BusyTime(10, position, 4, 6) for position in (4, 5)]
+    assert find_laggards(healthy + starved, fewest=4, needed=5).bitmap == 0b110000
 
 
 def test_rare_hiccups_open_no_breaker():
