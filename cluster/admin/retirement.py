@@ -20,7 +20,6 @@ from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
-from cluster.topology.changes.drive_list import is_retiring
 from cluster.topology.changes.members import is_in_use
 from cluster.topology.tolerance import tolerates
 
@@ -77,24 +76,16 @@ def _find_absent_replacements(node: Node, drives: Collection[DriveId]) -> set[Dr
     return undone.intersection(drives, down)
 
 
-def check_node_keeps_drive(
-    node: Node, layout: Layout, old: KnownDrive, drives: Collection[KnownDrive]
-) -> None:
-    """Raises ConfigError unless the node of `old` keeps another of the `drives`, on which it can record the removal.
+def check_node_keeps_drive(node: Node, old: KnownDrive, staying: Collection[KnownDrive]) -> None:
+    """Raises ConfigError unless the node of `old` has one of the `staying` drives, on which it can record the removal.
 
     A node that is down records it when it returns, so its drives need not answer now.
     """
     host = old.ref.node
-    staying = [
-        drive
-        for drive in drives
-        if drive.ref.node == host
-        and drive.ref != old.ref
-        and not is_retiring(layout, drive.ref.drive)
-    ]
+    siblings = [drive for drive in staying if drive.ref.node == host]
     if node.core.is_up(host):
-        staying = [drive for drive in staying if drive.status.state in ANSWERING]
-    if not staying:
+        siblings = [drive for drive in siblings if drive.status.state in ANSWERING]
+    if not siblings:
         raise ConfigError(
             f"{old.name} cannot be retired, because node {old.node_name} would have no drive in service. Add or "
             f"replace a drive there first, or run `storectl node retire {old.node_name}`"

@@ -25,7 +25,7 @@ from cluster.drives.drive import ANSWERING
 from cluster.layout.names import name_of
 from cluster.node.running import Node
 from cluster.topology.changes.checked import as_checked, rechecking
-from cluster.topology.changes.drive_list import cancel_retirement, set_drive_state
+from cluster.topology.changes.drive_list import cancel_retirement, is_retiring, set_drive_state
 from cluster.topology.changes.members import require_imported
 
 _NOT_REBUILT = (
@@ -211,14 +211,14 @@ async def _retire(
     if not has_begun:
         require_imported(node.layout)
         checked = await check_retirement(node, [old.ref.drive], old.name, force=request.force)
-        check_node_keeps_drive(node, checked, old, drives)
+        staying = [
+            drive
+            for drive in drives
+            if drive.ref != old.ref and not is_retiring(checked, drive.ref.drive)
+        ]
+        check_node_keeps_drive(node, old, staying)
         if not request.force:
-            leaving = {
-                old.ref,
-                *(entry.ref for entry in node.layout.drives if entry.state == "retiring"),
-            }
-            staying = [drive.status for drive in drives if drive.ref not in leaving]
-            check_disk_is_freed(old.status, old.node_name, staying)
+            check_disk_is_freed(old.status, old.node_name, [drive.status for drive in staying])
         if request.is_change():
             await node.core.rebalancer.list_drives()
             change = partial(set_drive_state, drives=[old.ref.drive], state="retiring")
