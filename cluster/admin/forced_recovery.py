@@ -51,6 +51,8 @@ async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, Dr
 
 async def force_recovery(core: Core, planned: ForcedRecovery) -> None:
     """Adopts the forced layout, and then calls `finish_recovery`."""
+    # The epoch is a hybrid time. A later recovery must exceed it, even one with other drives and an earlier date.
+    await core.clock_watch.store_now()
     await core.agreement.adopt(encode_layout(planned.layout))
     await finish_recovery(core)
 

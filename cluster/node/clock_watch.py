@@ -31,7 +31,7 @@ from cluster.state.mirror import read_mirrored, write_mirrored
 
 _POLL_SECONDS = 2.0
 _DATE_STORED_EVERY_MS = 3_600_000
-_LAST_STORE_SECONDS = 2.0  # how long a stopping node waits for its state directory
+_STORE_SECONDS = 2.0  # how long a stop or a forced recovery waits for the state directory
 
 
 class ClockInDoubt(msgspec.Struct, frozen=True):
@@ -170,6 +170,11 @@ class ClockWatch:
         self._detector.accept(self._offset_ms(), self._runtime.steady_ms())
         await self._store()
 
+    async def store_now(self) -> None:
+        """Writes the file even if it is not outdated, so that hybrid time continues from here after a crash."""
+        with trio.move_on_after(_STORE_SECONDS):
+            await self._store(always=True)
+
     async def run(self, refresh_peers: Callable[[], None]) -> None:
         """Polls the clocks until cancelled. `refresh_peers` exchanges readings with the peers whose pings rest."""
         logged = ""
@@ -187,7 +192,7 @@ class ClockWatch:
         finally:
             if self._file is not None:
                 # The next start would take a jump since the last poll for downtime.
-                with trio.move_on_after(_LAST_STORE_SECONDS, shield=True):
+                with trio.move_on_after(_STORE_SECONDS, shield=True):
                     await self._store()
 
     def _offset_ms(self) -> int:
@@ -248,8 +253,8 @@ class ClockWatch:
         self._history = ClockHistory(stored.changes, last)
         self._history.observe(stop_ms, self._runtime.wall_ms())
 
-    async def _store(self) -> None:
-        """Brings the history up to date, and writes the file if it is outdated."""
+    async def _store(self, *, always: bool = False) -> None:
+        """Brings the history up to date, and writes the file `always` or if it is outdated."""
         history = self.history()
         if self._file is None:
             return
@@ -260,7 +265,8 @@ class ClockWatch:
             present = _StoredClock(
                 wall_ms, jumped_ms, jumps, history.changes, history.sample, is_behind
             )
-            if self._stored is not None and not self._stored.is_outdated_by(present):
+            is_outdated = self._stored is None or self._stored.is_outdated_by(present)
+            if not (always or is_outdated):
                 return
             try:
                 await self._runtime.offload(

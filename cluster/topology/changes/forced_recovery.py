@@ -72,8 +72,8 @@ def plan_recovery(
 ) -> ForcedRecovery:
     """Returns the forced layout and the risks of applying it.
 
-    `now_ms` must be a hybrid time above all ballots that the survivors hold. `wall_ms` is the date, which determines
-    the epoch and is recorded in the layout's history.
+    `now_ms` must be a hybrid time above all ballots that the survivors hold. `wall_ms` is the date to record in the
+    layout's history.
 
     Raises:
         QuorumExistsError: Every partition still has its write quorum, and no layout change is stalled.
@@ -83,9 +83,8 @@ def plan_recovery(
     if not stalled:
         _refuse_needless(layout, survivors)
     survivors = _leave_out_rolled_back(layout, survivors)
-    # Of two recoveries from the same layout, the later one has the higher epoch. Hybrid time cannot order them, because
-    # their survivors have not merged their clocks, and each clock has a lead of its own.
-    epoch = max(layout.epoch + _EPOCH_GAP, wall_ms)
+    # Of two recoveries from the same layout, the later one has the higher epoch.
+    epoch = max(layout.epoch + _EPOCH_GAP, now_ms)
     lost = [node for node in layout.members if node not in survivors.nodes]
     recovery = Recovery(
         epoch,

@@ -1,5 +1,6 @@
 """Real nodes in one process: the drives of a mirror reveal that one of them was restored with the state directory."""
 
+import json
 import shutil
 from random import Random
 
@@ -13,7 +14,7 @@ from cluster.drives.drive import DriveState
 from cluster.engine.local.notes import WATERMARKS_NOTE
 from cluster.node.startup import open_node
 from cluster.state.config import Config
-from cluster.state.directory import NodeRecord, StateDirectory
+from cluster.state.directory import CLOCK_JUMP_FILE, NodeRecord, StateDirectory
 from tests.support.node.shifted_clock import ShiftedRuntime
 from tests.support.sim.content import put_request
 from tests.support.waiting import until
@@ -97,6 +98,15 @@ async def test_a_disk_that_a_forced_recovery_has_given_up_is_no_witness(restored
         assert node.drives[0].state is ACTIVE
         await start_replacement(node, await plan_replacement(node, given_up.hex()))
         await wait_for_states(node, ACTIVE, ACTIVE)
+
+
+async def test_the_time_of_a_forced_recovery_survives_a_crash_without_the_drives(restored):
+    (restored / "disk2").rename(restored / "away")
+    async with start(restored) as node:
+        planned, _ = await prepare_recovery(node.core)
+        await force_recovery(node.core, planned)
+        stored = json.loads((restored / "disk1/state" / CLOCK_JUMP_FILE).read_text())
+        assert stored["sample"]["hybrid_ms"] >= planned.layout.epoch
 
 
 async def test_a_damaged_note_condemns_no_drive(tmp_path):

@@ -114,15 +114,6 @@ def test_rolled_back_drives_are_taken_back_only_if_the_others_may_lack_something
     assert (set(planned.risks.values()) == {Risk.NONE}) is not is_taken_back
 
 
-@pytest.mark.parametrize("lead_ms", [1000, 10**11], ids=["after a crash", "after a wrong date"])
-def test_the_later_of_two_rival_recoveries_wins_although_its_hybrid_time_is_lower(lead_ms):
-    first_half = without(ONE, drives=half(0))
-    other_half = without(ONE, drives=[(0, 3), (0, 4), (0, 5)])
-    earlier = plan_recovery(ONE, first_half, NOW_MS + lead_ms, NOW_MS)
-    later = plan_recovery(ONE, other_half, NOW_MS + lead_ms - 500, NOW_MS + 400)
-    assert later.layout.epoch > earlier.layout.epoch
-
-
 def test_excluded_nodes_stay_excluded_and_later_recoveries_have_higher_epochs():
     first = force(TWO_PARTITIONS, nodes=[4, 5, 6]).layout
     assert first.is_gc_paused

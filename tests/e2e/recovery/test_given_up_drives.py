@@ -10,6 +10,7 @@ from tests.support.e2e.cluster import is_ready
 from tests.support.e2e.commands import json_output
 from tests.support.e2e.identical_nodes import identical_nodes, wait_for_one_cluster
 from tests.support.e2e.node import running_node
+from tests.support.e2e.wrong_clock import Clock
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -65,10 +66,11 @@ def test_the_old_disk_waits_for_the_current_one(node, is_replaced):
     assert ask(node, "GET", "/data/deleted")[0] == 404
 
 
-def test_another_recovery_takes_the_old_disk_back_and_gives_up_the_other(node):
+def test_another_recovery_takes_the_old_disk_back_even_if_its_date_is_earlier(node, tmp_path):
     def serves_old_disk():
         return ask(node, "GET", "/data/deleted")[0] == 200
 
+    node.wrapper = Clock(tmp_path / "clock", -600_000).wrapper
     start_on_the_old_disk(node)
     assert node.storectl(*RECOVER).returncode == exits.OK
     block_until(serves_old_disk, describe=node.log.read_text)
