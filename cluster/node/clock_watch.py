@@ -112,6 +112,7 @@ class ClockWatch:
         self._file: Path | None = None
         self._stored: _StoredClock | None = None  # what this process has written to that file
         self._storing = trio.Lock()
+        self._writer = trio.CapacityLimiter(1)  # an abandoned write must end before the next begins
         self._is_store_failing = False
 
     async def persist_in(self, file: Path) -> None:
@@ -268,11 +269,10 @@ class ClockWatch:
             is_outdated = self._stored is None or self._stored.is_outdated_by(present)
             if not (always or is_outdated):
                 return
+            write = partial(write_mirrored, self._file, msgspec.json.encode(present))
             try:
-                await self._runtime.offload(
-                    partial(write_mirrored, self._file, msgspec.json.encode(present))
-                )
-            except OSError as error:
+                await trio.to_thread.run_sync(write, limiter=self._writer, abandon_on_cancel=True)
+            except (OSError, RuntimeError, MemoryError) as error:
                 if not self._is_store_failing:
                     self._runtime.emit(JumpNotStored(str(error)))
                 self._is_store_failing = True

@@ -1,10 +1,13 @@
 """Real nodes in one process: the drives of a mirror reveal that one of them was restored with the state directory."""
 
+import fcntl
 import json
+import os
 import shutil
 from random import Random
 
 import pytest
+import trio
 
 from cluster.admin.forced_recovery import force_recovery, prepare_recovery
 from cluster.admin.replacement import plan_replacement, start_replacement
@@ -15,6 +18,7 @@ from cluster.engine.local.notes import WATERMARKS_NOTE
 from cluster.node.startup import open_node
 from cluster.state.config import Config
 from cluster.state.directory import CLOCK_JUMP_FILE, NodeRecord, StateDirectory
+from cluster.state.mirror import MIRROR
 from tests.support.node.shifted_clock import ShiftedRuntime
 from tests.support.sim.content import put_request
 from tests.support.waiting import until
@@ -107,6 +111,22 @@ async def test_the_time_of_a_forced_recovery_survives_a_crash_without_the_drives
         await force_recovery(node.core, planned)
         stored = json.loads((restored / "disk1/state" / CLOCK_JUMP_FILE).read_text())
         assert stored["sample"]["hybrid_ms"] >= planned.layout.epoch
+
+
+async def test_a_stalled_state_directory_does_not_hold_up_a_forced_recovery(restored):
+    (restored / "disk2").rename(restored / "away")
+    async with start(restored) as node:
+        planned, _ = await prepare_recovery(node.core)
+        mirror = os.open(restored / "disk1/state" / MIRROR, os.O_RDONLY)
+        async with trio.open_nursery() as nursery:
+            try:
+                await trio.to_thread.run_sync(
+                    fcntl.flock, mirror, fcntl.LOCK_EX
+                )  # blocks all writers
+                nursery.start_soon(force_recovery, node.core, planned)
+                await until(lambda: node.layout.recovery is not None)
+            finally:
+                os.close(mirror)
 
 
 async def test_a_damaged_note_condemns_no_drive(tmp_path):
