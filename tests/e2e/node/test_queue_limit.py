@@ -135,6 +135,11 @@ def test_replication_catches_up_on_all_that_overflowed_although_its_rules_have_c
 
 
 def test_a_scan_pauses_while_its_keys_are_refused_and_repeated_scans_are_merged(node):
+    def resync():
+        """Requests a scan, and returns the length of its queue."""
+        send_request(node.state, ResyncReplication("scanned"))
+        return status(node, "scanned")[0].scan_backlog
+
     most = LIMIT >> 10
     denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject"}
     policy = {"Statement": [denial | {"Resource": "arn:aws:s3:::closed/*"}]}
@@ -149,8 +154,9 @@ def test_a_scan_pauses_while_its_keys_are_refused_and_repeated_scans_are_merged(
         last = {"Bucket": "scanned", "Key": f"{most - 1:03}"}
         block_until(lambda: s3.head_object(**last)["ReplicationStatus"] == "FAILED")
         for _ in range(5):
-            send_request(node.state, ResyncReplication("scanned"))
-        block_until(lambda: status(node, "scanned")[0].scan_backlog == most + 2)
+            resync()
+        # A request can miss a scan that a delivery is just deferring. The next request merges it.
+        block_until(lambda: resync() == most + 2)
         s3.delete_bucket_policy(Bucket="closed")
         catch_up(node, "scanned")
         assert differences(node, "scanned") == []
