@@ -120,9 +120,8 @@ async def test_a_stalled_state_directory_does_not_hold_up_a_forced_recovery(rest
         mirror = os.open(restored / "disk1/state" / MIRROR, os.O_RDONLY)
         async with trio.open_nursery() as nursery:
             try:
-                await trio.to_thread.run_sync(
-                    fcntl.flock, mirror, fcntl.LOCK_EX
-                )  # blocks all writers
+                # Every write to a mirrored file waits for this lock.
+                await trio.to_thread.run_sync(fcntl.flock, mirror, fcntl.LOCK_EX)
                 nursery.start_soon(force_recovery, node.core, planned)
                 await until(lambda: node.layout.recovery is not None)
             finally:
