@@ -385,5 +385,5 @@ class GatewayPool:
             return StorageReply(*await getattr(self._health, request.name)())
         if isinstance(request, ExecuteAdmin):
             return await self._service.answer_gateway(request)
-        claim = await self._node.core.copies.claim(request.challenge)
+        claim = await self._node.copy_guard.claim(request.challenge)
         return StorageReply(ok=True, response=CLAIMS.encode(claim))

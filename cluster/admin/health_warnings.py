@@ -63,7 +63,7 @@ def list_warnings(
         node.describe_outdated_secrets(),
         *(node.running_import.list_warnings() if node.running_import else ()),
         *core.clock_watch.problems().values(),
-        *core.copies.list_warnings(),
+        *node.copy_guard.list_warnings(),
         *_warn_of_nodes(core),
         *_warn_of_drives(core, drives),
         *warn_of_slow_drives(layout, drives, lag.slow),

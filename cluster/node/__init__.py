@@ -5,6 +5,6 @@ and reads the layout (`initial_layout`). It then builds a `core.Core`, which hol
 `running.Node` around it. `activation` finishes the start once there is a quorum, and `services` lists the background
 tasks of the node. The simulator builds only the `Core`.
 
-A planned stop goes through `maintenance`, which asks the `stop_gate`. `copy_guard` and `copy_suspicion` keep a copy of
-a node or of a store from acting as its original. `gateways` lets further processes serve the node's clients.
+A planned stop goes through `maintenance`, which asks the `stop_gate`. `copies` keeps a copy of a node or of a store
+from acting as its original. `gateways` lets further processes serve the node's clients.
 """

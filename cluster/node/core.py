@@ -35,7 +35,6 @@ from cluster.layout.document import Layout
 from cluster.membership.addresses import AddressBook
 from cluster.node.clock_watch import ClockWatch
 from cluster.node.coordinator import Coordinator, CoreSettings
-from cluster.node.copy_guard import CopyGuard
 from cluster.node.gateways.group import GatewayGroup
 from cluster.node.gateways.messages import NodeState
 from cluster.node.maintenance import Maintenance
@@ -90,7 +89,13 @@ class Core(Coordinator):
         # Called when a peer is late, changes its state, or gives a new reason for refusing this node.
         self.on_peer_news: Callable[[], None] = lambda: None
         self.gateways = GatewayGroup(self._describe_node, self._on_heard)
-        self._create_guards()
+        self.clock_watch = ClockWatch(
+            me,
+            lambda: self.layout,
+            lambda node: self.peers.node(node).wall_clock,
+            self.clock,
+            runtime,
+        )
         self.background = self._make_background_control(background or BackgroundSwitch())
         self.activity = self.background.switch.activity
         self.activity.is_steady = self._is_steady
@@ -107,9 +112,8 @@ class Core(Coordinator):
         )
         # What only this node knows of, and the status of every node shows, by subject. A text may be empty.
         self.local_warnings: dict[str, str] = {}
-        self.later_history = (
-            ""  # why this node may be outdated; see cluster.node.join.later_history
-        )
+        # Why this node may be outdated. See cluster.node.copies.later_history.
+        self.later_history = ""
         self.stop_gate = StopGate(
             self.store.context,
             self.peers,
@@ -123,23 +127,14 @@ class Core(Coordinator):
         self._create_data_movers()
         self.server = self._make_server()
 
-    def _create_guards(self) -> None:
-        """Creates the components that ask the peers whether this node is a copy, and whether its clock is right."""
-        self.copies = CopyGuard(
-            self.me,
-            self.addresses,
-            self._own,
-            lambda node: self.peers.node(node).watermarks,
-            self.runtime,
-            process=self._identity.start,
-        )
-        self.clock_watch = ClockWatch(
-            self.me,
-            lambda: self.layout,
-            lambda node: self.peers.node(node).wall_clock,
-            self.clock,
-            self.runtime,
-        )
+    @property
+    def process_id(self) -> int:
+        """The random number that tells this process from all others of its node."""
+        return self._identity.start
+
+    def own_drives(self) -> Mapping[DriveId, HostedDrive]:
+        """Returns the drives that this process hosts now."""
+        return self._own()
 
     def _make_background_control(self, switch: BackgroundSwitch) -> BackgroundControl:
         """Lets the switch follow the load of the cluster and the operator's settings."""

@@ -12,7 +12,7 @@ class OutboundWork:
 
     def __init__(self, layout: Callable[[], Layout]) -> None:
         self._layout = layout
-        self.sign_of_copy = ""  # why this node may be a copy; see cluster.node.copy_suspicion
+        self.sign_of_copy = ""  # why this node may be a copy; see cluster.node.copies.suspicion
 
     def is_off(self, kind: Outbound) -> bool:
         """Returns whether a kind of work must not be done."""

@@ -26,10 +26,11 @@ from cluster.drives.drive import Drive
 from cluster.layout.document import Layout, describe_partition
 from cluster.layout.members import EXCLUDED, NOT_A_MEMBER, REMOVED
 from cluster.layout.partitions import SYSTEM
-from cluster.node.copy_suspicion import CopySuspicion
+from cluster.node.copies.guard import CopyGuard
+from cluster.node.copies.refusal import find_refusal
+from cluster.node.copies.suspicion import CopySuspicion
 from cluster.node.core import Core
 from cluster.node.drives import NodeDrives
-from cluster.node.join.copy_refusal import find_refusal
 from cluster.node.join.key_copies import copy_node_key
 from cluster.node.join.member import ClusterMember
 from cluster.node.join.outdated_authority import CERTIFICATE_DOUBT, describe_doubt
@@ -84,6 +85,7 @@ class Node:
         core: Core,
         keyring: ClusterKeys,
         member: ClusterMember | None,
+        copy_guard: CopyGuard,
         suspicion: CopySuspicion,
         emit: Callable[[object], None],
     ) -> None:
@@ -96,6 +98,7 @@ class Node:
         self.registers = core.registers
         self.store = core.store
         self.recent_writes = RecentWrites(core)
+        self.copy_guard = copy_guard
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
         core.stop_gate.lacks_key = True  # the first attempt to get it can take seconds

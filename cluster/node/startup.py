@@ -26,15 +26,16 @@ from cluster.layout.document import Layout
 from cluster.membership.addresses import AddressBook
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.node.activation import Activation
-from cluster.node.copy_suspicion import CopySuspicion
+from cluster.node.copies.guard import CopyGuard, make_copy_guard
+from cluster.node.copies.later_history import LaterHistory
+from cluster.node.copies.refusal import inquire_of_peers
+from cluster.node.copies.suspicion import CopySuspicion
 from cluster.node.core import Core
 from cluster.node.drive_return import is_needed_by, wait_for_open_drive
 from cluster.node.drives import NodeDrives
 from cluster.node.initial_layout import find_layout
 from cluster.node.join.admission import Admission, StartOptions
-from cluster.node.join.copy_refusal import inquire_of_peers
 from cluster.node.join.first_start import enter_cluster
-from cluster.node.join.later_history import LaterHistory
 from cluster.node.join.lost_volumes import LostVolumes
 from cluster.node.join.member import ClusterMember, PeerPort, open_peer_port
 from cluster.node.join.peer_watermarks import PeerWatermarks
@@ -134,7 +135,7 @@ async def open_node(
         if port is not None:
             port.transport.on_disconnect = core.peers.stay_alert  # the peer may have exited
         # No task has run since the port was opened, so no peer has connected without a challenge.
-        await _guard_port(core, port, peer_watermarks, start.options.take_over_from)
+        guard = await _guard_port(core, port, peer_watermarks, start.options.take_over_from)
         if port is not None:
             services = {"watermarks of peers": partial(peer_watermarks.keep, core)}
             nursery.start_soon(keep_all_running, services, runtime.emit)
@@ -142,7 +143,7 @@ async def open_node(
         # The drives had to be open before the layout could be read from them.
         slots.is_needed = partial(is_needed_by, core)
         suspicion = await _start_core(start, core, slots, nursery)
-        node = await _make_node(start, core, slots, port, suspicion)
+        node = await _make_node(start, core, slots, port, guard, suspicion)
         await _activate(start, node, nursery)
         yield node
 
@@ -233,7 +234,12 @@ async def _load_layout(start: _Start, slots: DriveSlots) -> Layout:
 
 
 async def _make_node(
-    start: _Start, core: Core, slots: DriveSlots, port: PeerPort | None, suspicion: CopySuspicion
+    start: _Start,
+    core: Core,
+    slots: DriveSlots,
+    port: PeerPort | None,
+    guard: CopyGuard,
+    suspicion: CopySuspicion,
 ) -> Node:
     """Adds to a running core what the simulator does without: the secrets, the membership and the state directory."""
     runtime = start.runtime
@@ -245,7 +251,9 @@ async def _make_node(
     state_disk = await runtime.offload(
         partial(StateDisk, state, start.spare, slots, core, start.scrub)
     )
-    node = Node(slots, node_drives, state_disk, core, keyring, member, suspicion, runtime.emit)
+    node = Node(
+        slots, node_drives, state_disk, core, keyring, member, guard, suspicion, runtime.emit
+    )
     if member is not None and start.admission is not None and state.has_key:
         # The first nodes of a cluster need each other to finish their starts.
         member.open(await runtime.offload(state.read_key))
@@ -289,7 +297,7 @@ async def _meet_peers(start: _Start, node: Node, nursery: trio.Nursery) -> None:
     nursery.start_soon(keep_all_running, {"joining": node.member.serve_joining}, start.runtime.emit)
     nursery.start_soon(node.remember_exclusion)
     await core.wait_quorum(_PEERS_SECONDS)
-    later_history = LaterHistory(core, node.slots, node.member, start.options)
+    later_history = LaterHistory(core, node.copy_guard, node.slots, node.member, start.options)
     if not start.plan.forming:
         await run_together(
             partial(core.wait_compared, _PEERS_SECONDS), later_history.check_at_start
@@ -326,19 +334,21 @@ async def _make_member(
 
 async def _guard_port(
     core: Core, port: PeerPort | None, peer_watermarks: PeerWatermarks, take_over_from: str
-) -> None:
+) -> CopyGuard:
     """Makes the transport refuse copies of other nodes. Raises ConfigError if this process is a copy itself."""
+    guard = make_copy_guard(core)
     if port is None:
-        return
+        return guard
     if take_over_from and take_over_from == core.addresses.own:
         raise ConfigError(
             f"--take-over-from names this node's own address, {take_over_from}: a node that answers at the original's "
             "address takes its place without that option"
         )
-    core.copies.takes_over_from = take_over_from
+    guard.takes_over_from = take_over_from
     peer_watermarks.recall(core)
-    port.transport.use_claims(core.copies.claim, core.copies)
-    await inquire_of_peers(core, port.transport)
+    port.transport.use_claims(guard.claim, guard)
+    await inquire_of_peers(core, guard, port.transport)
+    return guard
 
 
 async def _start_core(

@@ -443,7 +443,7 @@ class Pong(Wire, frozen=True, tag=7):
     wall_ms: Uint63  # the node's wall clock
     jumped_ms: int  # see ClockReading
     rumors: Rumors
-    may_be_copy: bool = False  # see cluster.node.copy_suspicion
+    may_be_copy: bool = False  # see cluster.node.copies.suspicion
     waiting_thousandths: Uint63 = 0  # this and the next field are a NodeLoad
     is_repairing: bool = False
     downtime_ms: Uint63 = 0  # see ClockReading

@@ -96,7 +96,7 @@ class DriveServer:
         on_newer: Called with each peer that has a newer layout.
         on_ping: Called with each peer whose storage process pings this node.
         wall_clock: Returns a reading of this node's wall clock, of which peers learn the doubts.
-        may_be_copy: Returns whether this node suspects that it is a copy (see cluster.node.copy_suspicion).
+        may_be_copy: Returns whether this node suspects that it is a copy (see cluster.node.copies.suspicion).
         load: Returns how busy this node is.
         rumors_for: Returns the gossip for a peer that has the layout of the given epoch.
         on_stop: Answers the announcement of a planned stop.

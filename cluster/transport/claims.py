@@ -3,7 +3,7 @@
     challenge   after the answer MUST_CLAIM to a Hello: a random number(8)
     claim       length(4) ‖ MessagePack; the client's reply to a challenge, and the server's reply to a question
 
-The transport only carries them. The decisions are those of cluster.node.copy_guard.
+The transport only carries them. The decisions are those of cluster.node.copies.guard.
 """
 
 import struct

@@ -48,7 +48,7 @@ class ClaimingTransport:
         other = await self._reach(me.core.addresses.address_of(peer))
         host = f"n{me.endpoint}"
         try:
-            await other.core.copies.admit(me.node, host, me.core.copies.claim, other.transport.ask)
+            await other.copy_guard.admit(me.node, host, me.copy_guard.claim, other.transport.ask)
         except CopyError as error:
             raise PeerRefusedError(f"node {peer} refuses this node: {error}") from error
         if me.died.is_set() or other.died.is_set():
@@ -58,7 +58,7 @@ class ClaimingTransport:
 
     async def ask(self, peer, address, challenge):
         with suppress(PeerDownError):
-            return (await self._reach(address)).core.copies.answer(self._process.node, challenge)
+            return (await self._reach(address)).copy_guard.answer(self._process.node, challenge)
         return None
 
     async def _reach(self, address):

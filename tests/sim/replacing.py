@@ -103,7 +103,7 @@ class ReplacingWorld(MovingWorld):
 
         async def ask(node, _address, challenge):
             process = self.processes[node]
-            return None if process.died.is_set() else await process.core.copies.claim(challenge)
+            return None if process.died.is_set() else await process.copy_guard.claim(challenge)
 
         message = secret.make_member_query(query, self.rng)
         reply = await member_queries.answer_member_query(

@@ -7,8 +7,8 @@ import trio
 
 from cluster.drives.drive import DriveState
 from cluster.engine.index.incarnations import Incarnations
-from cluster.node import copy_guard
-from cluster.node.join.copy_refusal import find_refusal
+from cluster.node.copies import guard
+from cluster.node.copies.refusal import find_refusal
 from tests.sim.clones import FATES, CloneWorld, commit_alone, scenario
 from tests.sim.seeds import find_violation, sweep_until_covered
 from tests.support.sim.checkers import ViolationError
@@ -55,7 +55,7 @@ async def start_beside_the_original(rng, trace):
         await world.expect_no_effect(clone)
         assert "the original is running at n1" in find_refusal(clone.core, "")
         for process in world.processes.values():
-            assert "was refused" in process.core.copies.list_warnings()[0]
+            assert "was refused" in process.copy_guard.list_warnings()[0]
         world.processes[FIRST].die()
         await world.expect_no_effect(clone)
         assert find_refusal(clone.core, "")
@@ -87,7 +87,7 @@ async def take_over(rng, trace):
         for drive in copies:
             drive.crash()
         clone = world.start_copy(FIRST, copies)
-        clone.core.copies.takes_over_from = "n1"
+        clone.copy_guard.takes_over_from = "n1"
         await trio.sleep(5)
         assert world.processes[SECOND].core.addresses.address_of(FIRST) == "n101"
         if any(drive.state is not DriveState.FAULTY for drive in copies):
@@ -96,13 +96,13 @@ async def take_over(rng, trace):
 
 MUTANTS = {
     "the original is not asked": (
-        start_beside_the_original, copy_guard.CopyGuard.admit, "is_running=answer is not None", "is_running=False",
+        start_beside_the_original, guard.CopyGuard.admit, "is_running=answer is not None", "is_running=False",
     ),
     "a refusal is forgotten": (
-        start_beside_the_original, copy_guard.CopyGuard._check_newcomer, 'self._refused.get(process, "")', '""',
+        start_beside_the_original, guard.CopyGuard._check_newcomer, 'self._refused.get(process, "")', '""',
     ),
     "only commit numbers admit": (
-        start_after_running_alone, copy_guard.are_current,
+        start_after_running_alone, guard.are_current,
         "dict(claim.drives[drive]).get(watermark.incarnation)", "claim.drives[drive][-1][1]",
     ),
     "only commit numbers condemn": (take_over, Incarnations.find_rollback, "elif self._past and", "elif False and"),
@@ -119,7 +119,7 @@ def test_each_safeguard_is_needed(name):
 
 def taking_all_drives_for_current():
     return edited(
-        copy_guard.are_current, "last_commit is None or last_commit < watermark.durable", "False"
+        guard.are_current, "last_commit is None or last_commit < watermark.durable", "False"
     )
 
 

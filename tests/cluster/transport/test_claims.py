@@ -13,7 +13,7 @@ from cluster.layout.document import Layout
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.membership.addresses import AddressBook
-from cluster.node.copy_guard import CopyGuard
+from cluster.node.copies.guard import CopyGuard
 from cluster.transport.base import PeerDownError, PeerRefusedError
 from cluster.transport.peer_transport import open_peer_transport
 from tests.support.drives.memory.drive import MemoryDrive

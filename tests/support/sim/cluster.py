@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveError
 from cluster.erasure.profile import Profile
+from cluster.node.copies.guard import make_copy_guard
 from cluster.node.core import Core
 from cluster.transport.base import PeerDownError, Traffic
 from tests.support.drives.memory.drive import MemoryDrive
@@ -60,6 +61,7 @@ class Process:
             node, world.layout, own=lambda: self.own, transport=self.make_transport(), runtime=self.runtime,
             nursery=nursery, settings=world.settings,
         )  # fmt: skip
+        self.copy_guard = make_copy_guard(self.core)
         self.store, self.peers = self.core.store, self.core.peers
         world.network.on_disconnect[node] = self.peers.stay_alert
         for drive in self.find_drives():

@@ -14,7 +14,7 @@ from cluster.layout.document import Recovery
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.membership.addresses import AddressBook
-from cluster.node.join.later_history import describe_later_history
+from cluster.node.copies.later_history import describe_later_history
 from cluster.topology.changes.members import add_node, change_node, remove_node
 from cluster.transport.base import PeerDownError
 from cluster.transport.peer_transport import open_peer_transport

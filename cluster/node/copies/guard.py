@@ -22,6 +22,7 @@ from cluster.base.wakeups import Wakeup
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
+from cluster.node.core import Core
 from cluster.rpc.messages import Watermarks
 from cluster.transport.claims import A_COPY, AskNode, Claim, Claimant, CopyError, MakeClaim
 
@@ -90,7 +91,7 @@ class CopyGuard:
         # Why each process was refused. A running copy commits, too, and may come to look current.
         self._refused = OrderedDict[tuple[NodeId, int, str], str]()
         self._reported = OrderedDict[CopyRefused, float]()  # with the time of the last attempt
-        # The callers that are no members, with their hosts. See cluster.node.join.later_history.
+        # The callers that are no members, with their hosts. See cluster.node.copies.later_history.
         self.strangers: dict[NodeId, str] = {}
         self.stranger_called = Wakeup()
 
@@ -214,6 +215,18 @@ class CopyGuard:
         _remember(self._reported, event, now, _MAX_COPIES)
         if last is None or last <= now - WARNING_SECONDS:
             self._runtime.emit(event)
+
+
+def make_copy_guard(core: Core) -> CopyGuard:
+    """Returns the guard of a storage process."""
+    return CopyGuard(
+        core.me,
+        core.addresses,
+        core.own_drives,
+        lambda node: core.peers.node(node).watermarks,
+        core.runtime,
+        process=core.process_id,
+    )
 
 
 def _remember(recent: OrderedDict[_K, _V], key: _K, value: _V, limit: int) -> None:

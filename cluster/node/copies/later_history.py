@@ -20,6 +20,7 @@ from cluster.base.wakeups import REST_SECONDS
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.layout.document import Layout
 from cluster.layout.encoding import decode_layout
+from cluster.node.copies.guard import CopyGuard
 from cluster.node.core import Core
 from cluster.node.join.admission import StartOptions
 from cluster.node.join.cluster_secret import MemberQuery
@@ -80,9 +81,15 @@ class LaterHistory:
     """The search of one member for a later history of its store. Both coroutines raise ConfigError if they find one."""
 
     def __init__(
-        self, core: Core, slots: DriveSlots, member: ClusterMember, options: StartOptions
+        self,
+        core: Core,
+        guard: CopyGuard,
+        slots: DriveSlots,
+        member: ClusterMember,
+        options: StartOptions,
     ) -> None:
         self._core = core
+        self._guard = guard
         self._slots = slots
         self._member = member
         self._secret = options.secret
@@ -99,7 +106,7 @@ class LaterHistory:
             return
         async with trio.open_nursery() as nursery:
             if len(layout.members) == 1:
-                nursery.start_soon(self._core.copies.stranger_called.wait, _CALL_SECONDS)
+                nursery.start_soon(self._guard.stranger_called.wait, _CALL_SECONDS)
             with trio.move_on_after(_SEEDS_SECONDS):
                 await self._ask_seeds()
         await self._judge()
@@ -119,11 +126,10 @@ class LaterHistory:
             )
 
     async def _search(self) -> None:
-        copies = self._core.copies
         pause = _FIRST_RETRY_SECONDS
         while not (self._missed_event or self._core.layout.has_former_members):
-            has_work = self._unasked or self._layouts or copies.strangers
-            await copies.stranger_called.wait(pause if has_work else math.inf)
+            has_work = self._unasked or self._layouts or self._guard.strangers
+            await self._guard.stranger_called.wait(pause if has_work else math.inf)
             pause = min(2 * pause, REST_SECONDS)
             await self._ask_seeds()
             await self._judge()
@@ -150,7 +156,7 @@ class LaterHistory:
     async def _judge(self) -> None:
         """Compares what other nodes have shown with the current layout. If that is unknown, it keeps it for later."""
         core = self._core
-        callers = dict(core.copies.strangers)
+        callers = dict(self._guard.strangers)
         if any(core.me in layout.given_up_nodes for layout in self._layouts):
             core.excluded.set()
             core.on_peer_news()
@@ -167,7 +173,7 @@ class LaterHistory:
                 return
         core.later_history = ""
         for node in callers:
-            del core.copies.strangers[node]
+            del self._guard.strangers[node]
         self._layouts = []
 
     async def _read_current_layout(self) -> Layout:

@@ -7,6 +7,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
 from cluster.base.timeouts import move_on_after_waiting
 from cluster.layout.names import name_of
+from cluster.node.copies.guard import CopyGuard
 from cluster.node.core import Core
 from cluster.transport.claims import A_COPY, Claim
 from cluster.transport.peer_transport import PeerTransport
@@ -14,7 +15,7 @@ from cluster.transport.peer_transport import PeerTransport
 _INQUIRY_SECONDS = 8.0  # a peer may need five of them to find that the original does not answer
 
 
-async def inquire_of_peers(core: Core, transport: PeerTransport) -> None:
+async def inquire_of_peers(core: Core, guard: CopyGuard, transport: PeerTransport) -> None:
     """Raises ConfigError if any peer takes this process for a copy. Call it before the core runs.
 
     A peer that has missed the original's last commits would accept the copy, and the two may have a quorum. So all are
@@ -24,14 +25,14 @@ async def inquire_of_peers(core: Core, transport: PeerTransport) -> None:
         return
     # The node challenges itself to find out whether it is the process that answers at its address.
     challenge = core.runtime.rng.getrandbits(63) | 1
-    await core.copies.claim(challenge)
+    await guard.claim(challenge)
     answer = await transport.ask(core.me, core.addresses.address_of(core.me) or "", challenge)
     if answer is not None and answer.challenge == challenge:
         return
     refusals: list[str] = []
 
     async def make_inquiry(challenge: int) -> Claim:
-        return replace(await core.copies.claim(challenge), is_inquiry=True)
+        return replace(await guard.claim(challenge), is_inquiry=True)
 
     async def inquire(peer: NodeId) -> None:
         refusal = await transport.inquire(peer, make_inquiry)
