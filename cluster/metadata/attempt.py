@@ -77,12 +77,9 @@ class EarlyPrepare:
         self._is_fenced = False  # a drive has refused the epoch of the bucket
         self._is_awaited = False  # a task is in `wait_promised`
         self._overdue = 0  # the bitmap of the drives that had not replied at the time of the hedge
-        voters = overtaken.put_last(
-            members.drives, order_by_distance(members.drives, members.readers)
-        )
-        nearest = members.electorate.read.needed
-        self.unasked: Sequence[int] = voters[nearest:]
-        for index in voters[:nearest]:
+        self.compared = overtaken.list_compared(members)
+        first, self.unasked = _choose_voters(members, overtaken, self.compared)
+        for index in first:
             self.round.ask(index, message)
 
     async def wait_promised(self, *, hedge_seconds: float, round_seconds: float) -> bool:
@@ -181,6 +178,8 @@ class Attempt:
         self._overdue = 0  # the bitmap of the drives that had not replied at the time of the hedge
         # While some drives are avoided, the Trio time until which an acceptance shows that a drive keeps up.
         self._timely_until: float | None = None
+        # How long the compared drives get after the quorum has promised. It is None once that time has begun.
+        self._grace_seconds: float | None = None
 
     async def run(
         self,
@@ -194,7 +193,8 @@ class Attempt:
         """Runs the ballot, and returns how it ended. It can be cancelled only until an ACCEPT has been sent.
 
         The first PREPARE goes to the nearest read quorum, and to the other voters after a refusal or `hedge_seconds`.
-        With `is_patient`, slow drives get more than `round_seconds`.
+        Of up to three voters, all healthy ones are asked, and get `hedge_seconds` after the quorum has promised. With
+        `is_patient`, slow drives get more than `round_seconds`.
 
         After the outcome is known, the remaining drives get `straggler_seconds` to accept before hints are stored for
         them.
@@ -202,17 +202,22 @@ class Attempt:
         members = self._members
         # If an earlier attempt sent an ACCEPT, it may have taken effect, so this attempt must not be cancelled.
         self._round.shielded = self._proposer.first_accept is not None
-        message = self._proposer.begin(ballot, members.epoch, members.electorate).message
+        compared = self._early.compared if self._early else self._overtaken.list_compared(members)
+        awaited = 0
+        if compared:
+            awaited = PositionSet.of(compared).bitmap
+            self._grace_seconds = min(hedge_seconds, round_seconds / 2)
+        message = self._proposer.begin(ballot, members.epoch, members.electorate, awaited).message
         self._prepare = message
         self._round.on_hedge = self._hedge
         if self._early is None:
-            voters = self._overtaken.put_last(
-                members.drives, order_by_distance(members.drives, members.readers)
-            )
-            nearest = members.electorate.read.needed if self._proposer.tries == 1 else len(voters)
-            self._unasked = voters[nearest:]
+            first, others = _choose_voters(members, self._overtaken, compared)
+            if self._proposer.tries == 1:
+                self._unasked = others
+            else:
+                first = [*first, *others]
             self._round.hedge_at = trio.current_time() + hedge_seconds
-            self._broadcast(message, voters[:nearest])
+            self._broadcast(message, first)
         else:
             # Drop the reference, because `early` is about to refer back to this attempt.
             early = self._early
@@ -281,6 +286,19 @@ class Attempt:
         self._overdue = self._round.expected
         self._ask_others()
 
+    def _end_grace(self) -> None:
+        """Goes on with the promises of the quorum, because a compared drive is late."""
+        if self._result is not None or not self._proposer.is_comparing:
+            return
+        self._overdue = self._round.expected
+        step = self._proposer.end_comparison()
+        if step is None:
+            self._ask_others()
+            return
+        self._follow(step)
+        if not isinstance(step, Send):
+            self._round.finish()
+
     def _ask_others(self) -> None:
         """Sends the PREPARE to the voters that have not got it yet, unless its phase is over."""
         others = self._unasked
@@ -334,6 +352,9 @@ class Attempt:
         if step is None:
             if isinstance(reply, _TEMPORARY_REFUSALS):
                 self._refused_for_now |= PositionSet.of([index])
+            if self._grace_seconds is not None and self._proposer.is_comparing:
+                self._round.hedge_after(self._grace_seconds, self._end_grace)
+                self._grace_seconds = None
             if self._unasked and (self._proposer.wants_all or not isinstance(reply, Promise)):
                 self._ask_others()
             return False
@@ -385,6 +406,17 @@ class Attempt:
             send_hints()
         else:
             self._timer.call_later(straggler_seconds, send_hints)
+
+
+def _choose_voters(
+    members: Members, overtaken: OvertakenDrives, compared: Sequence[int]
+) -> tuple[Sequence[int], Sequence[int]]:
+    """Returns the voters that get a PREPARE at once, which are the nearest quorum or all `compared`, and the others."""
+    voters = overtaken.put_last(members.drives, order_by_distance(members.drives, members.readers))
+    if compared:
+        voters = sorted(voters, key=lambda index: index not in compared)
+    count = max(members.electorate.read.needed, len(compared))
+    return voters[:count], voters[count:]
 
 
 def _note_overtaken(overtaken: OvertakenDrives, members: Members, drives: int) -> None:

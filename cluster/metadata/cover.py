@@ -84,6 +84,15 @@ class Cover:
                 voted.setdefault(index, []).append(partition)
         return voted
 
+    def list_compared(self, overtaken: OvertakenDrives) -> Sequence[int]:
+        """Returns the indexes of the drives that any partition compares. See OvertakenDrives.list_compared."""
+        compared = {
+            self._indexes[members.drives[index].drive_id]
+            for members in self.partitions.values()
+            for index in overtaken.list_compared(members)
+        }
+        return sorted(compared)
+
     def locate(self, row: RowKey) -> PartitionId:
         """Returns the partition of a row."""
         return partition_of(self.mask, row)
@@ -110,6 +119,8 @@ class CoverQuery:
     The hedge of a scan asks for a single row, so that slow drives do not get more work for being slow (ADR 86). If it
     wins, the pages are jointly complete only up to that row, and the next query avoids the drives that were late.
 
+    In a partition of up to three voters, it asks all that are healthy, as QuorumQuery does.
+
     Attributes:
         pages: The replies to a scan, by index of the drive.
         counts: The same for ReadCounts.
@@ -129,6 +140,7 @@ class CoverQuery:
         nearest = order_by_distance(cover.drives, list(cover.voted))
         self._unasked = list(overtaken.put_last(cover.drives, nearest))
         self._overtaken = overtaken
+        self._compared = cover.list_compared(overtaken)
         self._late = NO_POSITIONS  # the drives that had not replied at the time of the hedge
         # How many more replies each partition needs. Those that have their quorum are removed.
         self._lacking_replies = {
@@ -139,8 +151,14 @@ class CoverQuery:
         self._pending = 0  # the number of requests without a reply
         self._round = Round(cover.drives, self._on_reply, timer)
 
-    async def run(self, *, hedge_seconds: float, round_seconds: float) -> None:
-        """Collects replies, until each partition has its quorum, or too many drives have failed or timed out."""
+    async def run(
+        self, *, hedge_seconds: float, round_seconds: float, grace_seconds: float
+    ) -> None:
+        """Collects replies, until each partition has its quorum, or too many drives have failed or timed out.
+
+        The drives that are compared then get `grace_seconds`, or as much time again if that is longer.
+        """
+        begun = trio.current_time()
         self._ask_more()
         if not self._round.done and not self._is_enough():
             self._round.hedge_at = trio.current_time() + hedge_seconds
@@ -149,6 +167,10 @@ class CoverQuery:
         # Later queries avoid the drives that the hedge has overtaken, unless the hedge was slow as well.
         if self._late and trio.current_time() < self._round.hedge_at + hedge_seconds:
             for index in self._late & PositionSet(self._round.expected):
+                self._overtaken.add(self.cover.drives[index].drive_id)
+        if self._compared and self.has_quorum and not self.refusals.is_final:
+            grace_seconds = max(grace_seconds, trio.current_time() - begun)
+            for index in await self._round.wait_for_rest(self._compared, grace_seconds):
                 self._overtaken.add(self.cover.drives[index].drive_id)
         self._round.close()
 
@@ -191,7 +213,7 @@ class CoverQuery:
                 is_needed = any(partition in self._lacking_replies for partition in voted[index])
             else:
                 is_needed = any(self._lacking_requests[partition] > 0 for partition in voted[index])
-            if not is_needed:
+            if not is_needed and index not in self._compared:
                 unneeded.append(index)
                 continue
             chosen.append(index)

@@ -16,6 +16,7 @@ DrivesOf = Callable[[PartitionId], Sequence[Drive]]
 _STATE = attrgetter("state")
 _OUT_OF_SPACE = frozenset({DriveState.OUT_OF_SPACE})
 _UNABLE = frozenset(DriveState) - VOTING
+_MOST_COMPARED = 3  # voters
 
 
 @attrs.frozen
@@ -36,6 +37,12 @@ class Members:
     def _find_readers(self) -> Sequence[int]:
         voters = PositionSet(self.electorate.read.members)
         return [index for index in range(len(self.drives)) if index in voters]
+
+    @property
+    def compares_all(self) -> bool:
+        """Whether reads and PREPAREs go to all healthy voters, because a quorum is only one or two (ADR 109)."""
+        read = self.electorate.read
+        return read.needed < read.members.bit_count() <= _MOST_COMPARED
 
     def unable(self) -> int:
         """Returns the bitmap of the drives that are known to be unable to vote now."""

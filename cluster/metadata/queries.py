@@ -5,12 +5,13 @@ from collections.abc import Callable, Sequence
 import attrs
 import crc32c
 import trio
+from msgspec.structs import replace
 
-from cluster.base.clock import HybridClock
+from cluster.base.clock import BALLOT_ZERO, HybridClock
 from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import DriveId
 from cluster.drives.distance import SmoothedLatency, order_by_distance, order_by_node
-from cluster.drives.drive import Drive
+from cluster.drives.drive import VOTING, Drive
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
@@ -100,9 +101,26 @@ class OvertakenDrives:
         self._until = {drive: until for drive, until in self._until.items() if until > now}
         return sorted(order, key=lambda index: drives[index].drive_id in self._until)
 
+    def list_compared(self, members: Members) -> Sequence[int]:
+        """Returns the indexes of the voters to ask and to await even beyond the quorum. See Members.compares_all.
+
+        They are those that are in service and not avoided.
+        """
+        if not members.compares_all:
+            return ()
+        drives = members.drives
+        healthy = [index for index in members.readers if drives[index].state in VOTING]
+        if not self._until:
+            return healthy
+        avoided = self.list_avoided()
+        return [index for index in healthy if drives[index].drive_id not in avoided]
+
 
 class QuorumQuery:
-    """A hedged read from the nearest read quorum, which falls back to the other voters if drives fail or are slow."""
+    """A hedged read from the nearest read quorum, which falls back to the other voters if drives fail or are slow.
+
+    Of up to three voters, it asks all that are healthy, because one of them may have dropped a write (ADR 109).
+    """
 
     def __init__(
         self,
@@ -152,6 +170,9 @@ class QuorumQuery:
             self._wanted = self.needed
             readers = [*readers[first:], *readers[:first]]
         readers = overtaken.put_last(members.drives, order(members.drives, readers))
+        self._compared = overtaken.list_compared(members)
+        if 0 < len(self._compared) < len(readers):
+            readers = sorted(readers, key=lambda index: index not in self._compared)
         self._readers = readers
         self._overtaken = overtaken
         self._asked_before_hedge: Sequence[int] = ()
@@ -176,6 +197,8 @@ class QuorumQuery:
             self._ask_next(self._request)
             while self._answered + self._pending < self._wanted and self._unasked:
                 self._ask_next(self._beside)
+            while len(self._readers) - self._unasked < len(self._compared):
+                self._ask_next(self._request_for_comparison())
         if not self._round.done and not self._is_enough():
             adaptive_seconds = min(
                 _HEDGE_FACTOR * self._first_reply.seconds, _MAX_HEDGE_SECONDS, round_seconds / 2
@@ -183,6 +206,10 @@ class QuorumQuery:
             self._round.hedge_at = self._begun + max(hedge_seconds, adaptive_seconds)
             self._round.on_hedge = self._hedge
             await self._round.wait(round_seconds, self._needs_slow_drives)
+        if self._compared and self._pending and self.has_quorum and not self.refusals.is_final:
+            grace_seconds = max(hedge_seconds, trio.current_time() - self._begun)
+            for index in await self._round.wait_for_rest(self._compared, grace_seconds):
+                self._overtaken.add(self.members.drives[index].drive_id)
         if ask_all and self.has_quorum:
             await self._wait_for_chosen(hedge_seconds, round_seconds)
         self._round.close()
@@ -190,6 +217,12 @@ class QuorumQuery:
         for index in self._asked_before_hedge:
             if index not in self.values:
                 self._overtaken.add(self.members.drives[index].drive_id)
+
+    def _request_for_comparison(self) -> Request:
+        """Returns the request for a drive beyond the quorum, whose data is not needed."""
+        if self._request.with_shards:
+            return replace(self._request, bodies=False, with_shards=False)
+        return self._beside
 
     async def _wait_for_chosen(self, least_seconds: float, most_seconds: float) -> None:
         """Waits for the drives beyond the quorum, until the replies show that the newest state is chosen.
@@ -220,6 +253,18 @@ class QuorumQuery:
             else:
                 self.has_lone_state = True
         return newest_register(registers, self.members.electorate)
+
+    def shows_stale_copy(self, chosen: Register) -> bool:
+        """Returns whether a drive has replied without the state that `find_newest` has found to be chosen.
+
+        A missing row does not count if the drive may have purged it.
+        """
+        is_doubtful = self.has_lone_state and len(self.values) < len(self._readers)
+        for value in self.values.values():
+            ballot = value.register.ballot
+            if ballot < chosen.ballot:
+                return ballot != BALLOT_ZERO or not (is_doubtful or chosen.state.is_tombstone)
+        return False
 
     @property
     def has_quorum(self) -> bool:

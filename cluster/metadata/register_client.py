@@ -50,7 +50,7 @@ from cluster.metadata.write_locks import ProcessLocks, WriteLocks
 from cluster.register.changes import Announcement, tell_observer
 from cluster.register.eras import any_revision
 from cluster.register.keys import owner_row, system_row
-from cluster.register.messages import Prepare, Query, ReadBody, Reply, Request
+from cluster.register.messages import Learn, Prepare, Query, ReadBody, Reply, Request, ignore_reply
 from cluster.register.mutations import HeadIs, Mutation, Precondition, PutVersion
 from cluster.register.partitions import key_space_of
 from cluster.register.proposer import MAX_TRIES, Committed, Operation
@@ -67,6 +67,7 @@ from cluster.register.tiering import (
 _LAYOUTS_TRIED = 4  # attempts of one query while a newer layout cannot be fetched
 _MAX_REREADS = 8  # after which a reader confirms a state, although writers keep replacing it
 _SCAN_HEDGES = 8  # a slice of a scan may take this many times as long as a lookup
+_SCAN_GRACES = 3  # the same for a drive beyond the quorum, which ends its slice after 0.1 seconds
 # Writes avoid a drive until an ACCEPT shows that it keeps up. This limit only serves to forget those that have left.
 _AVOID_IN_WRITES_SECONDS = 3600.0
 _LIMPING_SECONDS = 1.0  # a drive that writes avoid for so long was not just busy for a moment
@@ -282,7 +283,18 @@ class RegisterClient:
                 break
         if not query.has_quorum:
             raise query.refusals.explain(query.needed, len(query.values))
-        return _Newest(query, *query.find_newest())
+        newest = _Newest(query, *query.find_newest())
+        if members.compares_all and newest.is_chosen and query.shows_stale_copy(newest.register):
+            self.announce_chosen(ref.row, newest.register.ballot)
+        return newest
+
+    def announce_chosen(self, row: RowKey, ballot: Ballot) -> None:
+        """Tells the voters of a row, if they are compared, which state is chosen. One that lacks it gets a repair."""
+        members = self.directory.of_row(row)
+        if members.compares_all:
+            chosen = Learn(row=row, ballot=ballot, key_space=key_space_of(row))
+            for index in members.readers:
+                members.drives[index].submit(chosen, ignore_reply)
 
     async def query_key_space(
         self,
@@ -313,7 +325,11 @@ class RegisterClient:
             tried += 1
             query = CoverQuery(cover, ask, self.timer, self._overtaken_in_scans)
             begun = trio.current_time()
-            await query.run(hedge_seconds=hedge_seconds, round_seconds=round_seconds)
+            await query.run(
+                hedge_seconds=hedge_seconds,
+                round_seconds=round_seconds,
+                grace_seconds=_SCAN_GRACES * settings.hedge_seconds,
+            )
             _QUERY_SECONDS.observe(trio.current_time() - begun)
             if not await self._prepare_retry(query, tried):
                 query.require_quorum()

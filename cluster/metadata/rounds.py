@@ -32,7 +32,7 @@ class Round:
     """A collector of replies from several drives. Late replies still reach `on_reply` until `close` is called.
 
     `hedge_at` and `on_hedge` must be set before `wait` or from within `on_hedge`, because the timer only reads them at
-    those times.
+    those times. `hedge_after` works at any time.
     """
 
     __slots__ = (
@@ -81,9 +81,9 @@ class Round:
             return
         self._unanswered.pop(index, None)
         if self._on_reply(index, reply) and not self._done:
-            self._finish()
+            self.finish()
 
-    def _finish(self) -> None:
+    def finish(self) -> None:
         """Marks the round as done, and wakes the waiting task if there is one."""
         self._done = True
         if self._task is not None:
@@ -106,6 +106,13 @@ class Round:
     def due(self) -> float:
         """The time at which the timer must next hedge or expire the round."""
         return self.deadline if self.on_hedge is None else min(self.deadline, self.hedge_at)
+
+    def hedge_after(self, seconds: float, on_hedge: Callable[[], None]) -> None:
+        """Replaces the hedge with one that is due `seconds` from now."""
+        self.hedge_at = trio.current_time() + seconds
+        self.on_hedge = on_hedge
+        if self._task is not None:
+            self._timer.add(self)
 
     def reopen(self) -> None:
         """Allows `wait` to be called again for further replies."""
@@ -131,7 +138,7 @@ class Round:
         """Ends the wait. The timer calls this at the deadline."""
         if not self._done:
             self._is_late = True
-            self._finish()
+            self.finish()
 
     async def wait(
         self, seconds: float, is_worth_waiting: Callable[[], bool] | None = None
@@ -166,6 +173,16 @@ class Round:
             self._is_worth_waiting = None
             self._timer.discard(self)
         return not self._is_late
+
+    async def wait_for_rest(self, indexes: Sequence[int], seconds: float) -> list[int]:
+        """Gives these drives `seconds` to reply after the round has got enough replies. Returns those that have not."""
+        self.on_hedge = None
+        deadline = trio.current_time() + seconds
+        while not self._unanswered.keys().isdisjoint(indexes):
+            self.reopen()
+            if not await self.wait(deadline - trio.current_time()):
+                break
+        return [index for index in indexes if index in self._unanswered]
 
 
 class RoundTimer:

@@ -139,6 +139,7 @@ class Scanner:
                 merged_rows = _doubt_lone_rows(merged_rows, self._registers.clock.tick().hlc)
                 if all(merged.is_on_all for merged in merged_rows):  # the drives agree again
                     skip = skip_dead
+            self._repair_stale_copies(merged_rows)
             resolved = await self._resolve_rows(span, merged_rows, only_live=only_live)
             stopped_at = _add_resolved_rows(page, merged_rows, resolved, limit, skip)
             if stopped_at is not None:
@@ -195,6 +196,16 @@ class Scanner:
 
     def _is_due(self, page: Sequence[ScannedRow]) -> bool:
         return is_page_due(len(page), self._deadline)
+
+    def _repair_stale_copies(self, merged_rows: Sequence["_MergedRow"]) -> None:
+        """Announces the chosen state of the rows that all drives have returned, but not in that state.
+
+        A drive that has omitted a row may have purged it, so only a quorum read of that row leads to a repair.
+        """
+        for merged in merged_rows:
+            if merged.is_chosen and merged.is_on_all and not merged.is_agreed:
+                assert merged.newest.ballot is not None
+                self._registers.announce_chosen(merged.row, Ballot.unpack(merged.newest.ballot))
 
     async def _query(self, span: Span, ask: AskCover) -> CoverQuery:
         """Asks enough drives for a page of the span. The time that this takes sets the delay of the next hedge."""

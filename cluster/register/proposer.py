@@ -21,12 +21,12 @@ from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import OpId, RowKey
 from cluster.base.path_sizes import FEW_PACKETS
 from cluster.layout.position_set import PositionSet
-from cluster.layout.quorum import Electorate
+from cluster.layout.quorum import Electorate, Group
 from cluster.register.acceptor import ROW_DAMAGED
 from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.changes import Announcement, add_change
 from cluster.register.eras import any_revision, refuses_only_revision
-from cluster.register.lone_states import find_lone_holder, may_be_purged
+from cluster.register.lone_states import LEAST_TO_OUTVOTE, find_lone_holder, may_be_purged
 from cluster.register.messages import (
     Accept,
     Accepted,
@@ -163,6 +163,7 @@ class Proposer:
         # A quorum has promised, but only one drive has the row, so the caller should ask the other drives as well.
         self.wants_all = False
         self._waits_for_all = True  # until waiting for those drives has timed out
+        self._compared = 0  # the bitmap of the drives whose replies are awaited beyond the quorum
         self._expired = False  # a drive has refused the state by the age rule
         self._is_too_early = False  # a drive has not adopted this attempt's layout yet
         self._low = BALLOT_ZERO  # the next attempt needs a ballot above this one
@@ -181,10 +182,11 @@ class Proposer:
         """The bitmap of the drives that accepted the last proposal."""
         return self._accepted
 
-    def begin(self, ballot: Ballot, epoch: int, electorate: Electorate) -> Send:
+    def begin(self, ballot: Ballot, epoch: int, electorate: Electorate, compared: int = 0) -> Send:
         """Begins an attempt under the layout of `epoch`. `ballot` must be above every ballot seen so far.
 
-        Returns the PREPARE to send. `electorate` says which drives form the quorums under that layout.
+        Returns the PREPARE to send. `electorate` says which drives form the quorums under that layout. The drives
+        in the bitmap `compared` are awaited even after a quorum has promised, until `end_comparison`.
         """
         assert ballot > self.ballot
         self.tries += 1
@@ -193,6 +195,7 @@ class Proposer:
         # A promise is only valid in its own epoch, so both phases of an attempt use the same layout (I2).
         self._epoch = epoch
         self._electorate = electorate
+        self._compared = compared
         self._pending_outcome = None
         self._promises.clear()
         self._promised = 0
@@ -228,6 +231,19 @@ class Proposer:
             return self._on_promise(index, reply)
         return self._on_accepted(index, reply)
 
+    @property
+    def is_comparing(self) -> bool:
+        """Whether a read quorum has promised, and the attempt waits only for the drives that it compares."""
+        silent = self._compared & ~(self._promised | self._refused)
+        return silent != 0 and self._electorate.read.is_met(self._promised)
+
+    def end_comparison(self) -> Step | None:
+        """Goes on without the compared drives that have not replied. Returns None if more replies are needed."""
+        if not self.is_comparing:
+            return None
+        self._compared = 0
+        return self._on_quorum()
+
     def on_timeout(self) -> Step:
         """Returns the next step after too few drives have replied in time."""
         if self.wants_all:
@@ -244,18 +260,29 @@ class Proposer:
             return LayoutChanged(reply.epoch)
         if self._count_refusal(index, reply) and self._electorate.read.is_lost(self._refused):
             return self._retry()
-        return self._on_quorum() if self.wants_all else None
+        is_waiting = self.wants_all or self._compared != 0
+        has_quorum = self._electorate.read.is_met(self._promised)
+        return self._on_quorum() if is_waiting and has_quorum else None
 
     def _on_quorum(self) -> Step | None:
         """Decides once a read quorum has promised. Returns None if more drives must be asked first.
 
-        That is needed if only one drive has the row, because its copy may be a leftover of a purged key (see
-        cluster.register.lone_states).
+        That is needed while drives are compared. It is also needed if only one drive has the row, because its copy may
+        be a leftover of a purged key (see cluster.register.lone_states).
         """
+        if self.is_comparing:
+            return None
+        was_outbid = self._compared != 0 and self._low > self.ballot
+        if was_outbid and self._electorate.cannot_accept(self._refused):
+            return (
+                self._retry()
+            )  # an ACCEPT would fail, and might replace a state that was not shown
+        self._compared = 0
         lone = find_lone_holder(self._promises)
-        read = self._electorate.read
         self.wants_all = False
         if lone is not None and may_be_purged(self._promises[lone].ballot, self.ballot.hlc):
+            voters = self._electorate.read
+            read = Group(voters.members, max(voters.needed, LEAST_TO_OUTVOTE))
             holder = PositionSet.of([lone])
             others = PositionSet(self._promised) - holder
             unusable = PositionSet(self._refused) | holder
