@@ -221,7 +221,7 @@ class QuorumQuery:
     def _request_for_comparison(self) -> Request:
         """Returns the request for a drive beyond the quorum, whose data is not needed."""
         if self._request.with_shards:
-            return replace(self._request, bodies=False, with_shards=False)
+            return replace(self._request, bodies=False, with_shards=False).routed(is_bulk=True)
         return self._beside
 
     async def _wait_for_chosen(self, least_seconds: float, most_seconds: float) -> None:

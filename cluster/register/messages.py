@@ -65,10 +65,11 @@ from cluster.register.fields import (
 from cluster.register.records import BodyId, KeyState, Register, encode_state
 
 
-class _BesideAccept(Wire, frozen=True, dict=True):
-    """A PREPARE or a LEARN, which uses the same connection as the ACCEPT of its write so that it stays in order.
+class _Routed(Wire, frozen=True, dict=True):
+    """A small request that uses the same connection as a related one, to stay in order or to share its message.
 
-    `is_bulk` says whether that is the connection for shards (ADR 76). It is not a field, and is not sent.
+    A PREPARE or a LEARN follows the ACCEPT of its write, and a Query the others of its read. `is_bulk` says whether
+    that is the connection for shards (ADR 76). It is not a field, and is not sent.
     """
 
     is_bulk = False
@@ -79,7 +80,7 @@ class _BesideAccept(Wire, frozen=True, dict=True):
         return self
 
 
-class Prepare(_BesideAccept, frozen=True, kw_only=True, tag=1):
+class Prepare(_Routed, frozen=True, kw_only=True, tag=1):
     """Paxos phase 1: asks the drive to promise to accept nothing below `ballot`, and to return its accepted state."""
 
     row: WireRow
@@ -128,7 +129,7 @@ class Accept(Wire, frozen=True, kw_only=True, eq=False, dict=True, tag=2):
         return self.stored.names_data or size > FEW_PACKETS
 
 
-class Learn(_BesideAccept, frozen=True, kw_only=True, tag=3):
+class Learn(_Routed, frozen=True, kw_only=True, tag=3):
     """Announces that the state at `ballot` is chosen. The drive stores hints for the positions not in `acceptors`."""
 
     row: WireRow
@@ -138,7 +139,7 @@ class Learn(_BesideAccept, frozen=True, kw_only=True, tag=3):
     key_space: WireInt = -1
 
 
-class Query(Wire, frozen=True, kw_only=True, tag=4):
+class Query(_Routed, frozen=True, kw_only=True, tag=4):
     """Requests the accepted state once it is durable. With `bodies`, the newest version's body row is included."""
 
     row: WireRow

@@ -56,7 +56,7 @@ _BODY_BATCHES = (FindLacking, DropMissingShards)
 def traffic_for(request: StreamRequest) -> Traffic:
     """Returns SHARDS if the request or its reply may exceed a few packets, and CALLS otherwise."""
     if isinstance(request, Query):
-        is_bulk = request.with_shards
+        is_bulk = request.with_shards or request.is_bulk
     elif isinstance(request, (Prepare, Accept, Learn)):
         is_bulk = request.is_bulk
     elif isinstance(request, _PAGES):

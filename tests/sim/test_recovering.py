@@ -15,6 +15,7 @@ from cluster.layout import votes
 from cluster.layout.encoding import encode_layout
 from cluster.layout.partitions import DriveRef
 from cluster.layout.quorum import Electorate, Group
+from cluster.metadata.members import Members
 from cluster.objects.model import Versioning
 from cluster.register.age_rule import Limits
 from cluster.register.keys import object_row
@@ -54,6 +55,7 @@ def test_a_majority_of_the_survivors_is_no_read_quorum(monkeypatch):
         return Electorate(majority, (majority,))
 
     monkeypatch.setattr(votes, "_reduced_electorate", majorities)
+    monkeypatch.setattr(Members, "compares_all", False)  # which would ask all three survivors
     disaster = DISASTERS["one of two nodes"]
     find_violation(partial(scenario, disaster=disaster), range(5), "was undone")
 
