@@ -1,11 +1,8 @@
 """Finishes the restore of a file copy of a running store of one drive, before clients are served (ADR 110).
 
-The index is one state of the store, but the copy lacks the files of some objects that were written or deleted while it
-was made. These versions are deleted, so that they are absent instead of unreadable. If one of them has replaced
-another, the drive has put that back when it was opened.
-
-A version that was moved from MinIO's files may lack its shards although no client has changed it. It stays, because its
-deletion would make older data current, and would let a resumed move unlink its original (ADR 117).
+The index is one state of the store, but the files of some objects may be missing. They were written or deleted while
+the copy was made, or the restore has not ended. Their records stay, so that the objects serve when the files arrive.
+The exceptions are the versions that were never copied, and hide one to which their key has fallen back.
 """
 
 import os
@@ -27,23 +24,24 @@ from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import HeadRow
 from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.index_damage.journal.copied_shards import CopiedShards
-from cluster.engine.local.index_damage.journal.fallback import FALLBACKS_FILE, read_fallbacks
+from cluster.engine.local.index_damage.journal.fallback import (
+    FALLBACKS_FILE,
+    Fallback,
+    read_fallbacks,
+)
 from cluster.engine.local.index_damage.journal_tasks import JOURNAL_PENDING
-from cluster.healing.settings import healing_ref
 from cluster.node.core import Core
 from cluster.objects.model import BucketSummary
 from cluster.register.changes import Cause
 from cluster.register.keys import (
     bucket_of,
     is_part,
-    is_spill,
     number_of_part,
     object_key,
     owner_row,
 )
-from cluster.register.mutations import AttributesAre, DeleteVersion
-from cluster.register.records import Version, decode_state
-from cluster.register.shared import is_shared
+from cluster.register.mutations import AttributesAre
+from cluster.register.records import Version
 
 MISSING_OBJECTS_FILE = "missing-objects.jsonl"
 OLDER_OBJECTS_FILE = "older-objects.jsonl"
@@ -56,7 +54,7 @@ class RecoveredFromCopy(msgspec.Struct, frozen=True):
     """Event: the store was restored from a file copy that was made while it ran."""
 
     as_of_ms: int  # the wall time of the state that the copy has
-    missing: int  # the versions and parts whose data the copy lacks
+    missing: int  # the versions and parts that cannot be read, because their files are missing
     older: int  # the keys that have fallen back to an older version
     set_aside: int  # the shard files of later objects
     message: str
@@ -74,25 +72,25 @@ async def finish_restore(core: Core, slots: DriveSlots) -> RecoveredFromCopy | N
     root = drive.directory.root
     try:
         buckets = {bucket.bucket_id: bucket for bucket in await core.store.list_buckets()}
-        deleted, has_kept = await _delete_without_data(core, drive, buckets)
-        kept = await _report_kept(core, drive, buckets) if has_kept else 0
+        fallbacks = await core.runtime.offload(partial(read_fallbacks, root))
+        missing = await _settle_missing(core, drive, buckets, fallbacks)
         newer = await drive.examine_copy(partial(CopiedShards.set_aside_newer, as_of_ms=as_of_ms))
         await slots.store_watermarks()  # those of the copy may be ahead of its index
         if slots.marks.problem:
             raise UnavailableError(f"the state directory cannot be written: {slots.marks.problem}")
-        older = await core.runtime.offload(partial(_report_older, root, buckets))
+        older = await core.runtime.offload(partial(_report_older, root, buckets, fallbacks))
         await drive.end_restore()
     except (OSError, apsw.Error, DriveError) as error:
         raise UnavailableError(
             f"the restored copy in {root} cannot be examined: {error}"
         ) from error
-    message = _describe(root, as_of_ms, deleted, kept, newer)
+    message = _describe(root, as_of_ms, missing, newer)
     if older:
         message += (
             f". {older:,} keys have an older version because the copy lacks the data of their latest: "
             f"see {root / OLDER_OBJECTS_FILE}"
         )
-    event = RecoveredFromCopy(as_of_ms, deleted + kept, older, newer, message)
+    event = RecoveredFromCopy(as_of_ms, missing, older, newer, message)
     core.runtime.emit(event)
     return event
 
@@ -119,90 +117,50 @@ async def wait_for_journal(slots: DriveSlots) -> None:
             await trio.sleep(_POLL_SECONDS)
 
 
-async def _delete_without_data(
-    core: Core, drive: LocalDrive, buckets: Mapping[BucketId, BucketSummary]
-) -> tuple[int, bool]:
-    """Deletes and reports the versions and parts whose shard files the copy lacks.
-
-    Returns their number, and whether it has kept any because they were imported from MinIO.
-    """
-    keys_to_rescan: list[RowKey] = []
-
-    async def delete(lost: tuple[HeadRow, Version]) -> None:
-        """Deletes a version through the object store, and a part or shared data directly in its register."""
-        head, version = lost
-        bucket = buckets.get(bucket_of(head.row))
-        if_unchanged = (
-            AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes),
-        )
-        with suppress(NotFoundError, PreconditionError):
-            if bucket is not None and not is_part(head.row):
-                await core.store.delete(
-                    await core.store.get_bucket(bucket.name),
-                    object_key(owner_row(head.row)),
-                    if_unchanged,
-                    version_id=version.version_id or b"",
-                    cause=Cause("delete"),
-                )
-                if is_spill(head.row) or decode_state(head.state).spilled is not None:
-                    keys_to_rescan.append(owner_row(head.row))
-            elif bucket is not None or is_shared(head.row):
-                ref = healing_ref(head.row)
-                await core.registers.commit(ref, DeleteVersion(), expect=if_unchanged)
-
-    count = 0
-    has_kept = False
-    cursor: RowKey | None = RowKey(b"")
-    while cursor is not None:
-        find = partial(CopiedShards.find_without_data, start=cursor)
-        without_data, cursor = await drive.examine_copy(find)
-        to_delete = [
-            (head, version) for head, version in without_data if not version.is_imported_in_place
-        ]
-        has_kept |= len(to_delete) < len(without_data)
-        count += await _report(core, drive, buckets, to_delete)
-        await run_for_each(to_delete, delete, _DELETIONS_AT_ONCE)
-        if keys_to_rescan:
-            cursor = min(
-                keys_to_rescan
-            )  # a deletion may have moved versions to rows that were passed
-            keys_to_rescan.clear()
-    return count, has_kept
-
-
-async def _report_kept(
-    core: Core, drive: LocalDrive, buckets: Mapping[BucketId, BucketSummary]
-) -> int:
-    """Reports the versions without data that were not deleted, and returns their number.
-
-    This is a scan of its own, because the one that deletes may pass a row several times.
-    """
-    count = 0
-    cursor: RowKey | None = RowKey(b"")
-    while cursor is not None:
-        find = partial(CopiedShards.find_without_data, start=cursor)
-        without_data, cursor = await drive.examine_copy(find)
-        count += await _report(core, drive, buckets, without_data)
-    return count
-
-
-async def _report(
+async def _settle_missing(
     core: Core,
     drive: LocalDrive,
     buckets: Mapping[BucketId, BucketSummary],
-    missing: Sequence[tuple[HeadRow, Version]],
+    fallbacks: Sequence[Fallback],
 ) -> int:
-    """Appends those of the versions whose buckets exist to the report, and returns their number."""
-    lines = [
-        _format_line(buckets, head, version)
-        for head, version in missing
-        if bucket_of(head.row) in buckets
-    ]
-    if lines:
-        await core.runtime.offload(
-            partial(_append, drive.directory.root / MISSING_OBJECTS_FILE, lines)
-        )
-    return len(lines)
+    """Reports the versions and parts without files, completes the fallbacks, and returns how many of them stay."""
+    of_buckets = (one for one in fallbacks if bucket_of(RowKey(one.row)) in buckets)
+    lost = {(fallback.row, ballot) for fallback in of_buckets for ballot in fallback.lost}
+    to_delete: list[tuple[HeadRow, Version]] = []
+
+    async def delete(found: tuple[HeadRow, Version]) -> None:
+        head, version = found
+        with suppress(NotFoundError, PreconditionError):
+            await core.store.delete(
+                await core.store.get_bucket(buckets[bucket_of(head.row)].name),
+                object_key(owner_row(head.row)),
+                (
+                    AttributesAre(
+                        version_ballot=version.version_ballot, attributes=version.attributes
+                    ),
+                ),
+                version_id=version.version_id or b"",
+                cause=Cause("delete"),
+            )
+
+    count = 0
+    cursor: RowKey | None = RowKey(b"")
+    while cursor is not None:
+        find = partial(CopiedShards.find_without_data, start=cursor)
+        without_data, cursor = await drive.examine_copy(find)
+        lines = []
+        for head, version, shards in without_data:
+            if (owner_row(head.row), version.version_ballot.pack()) in lost:
+                to_delete.append((head, version))
+            else:
+                drive.queue_missing(shards)
+            if bucket_of(head.row) in buckets:
+                lines.append(_format_line(buckets, head, version))
+        report = drive.directory.root / MISSING_OBJECTS_FILE
+        await core.runtime.offload(partial(_append, report, lines))
+        count += len(lines)
+    await run_for_each(to_delete, delete, _DELETIONS_AT_ONCE)
+    return count - len(to_delete)
 
 
 def _format_line(
@@ -220,10 +178,12 @@ def _format_line(
     )
 
 
-def _report_older(root: Path, buckets: Mapping[BucketId, BucketSummary]) -> int:
+def _report_older(
+    root: Path, buckets: Mapping[BucketId, BucketSummary], fallbacks: Sequence[Fallback]
+) -> int:
     """Reports the keys that the drive has set back to an older version, and returns their number. Blocking."""
     lines = []
-    for fallback in read_fallbacks(root):
+    for fallback in fallbacks:
         row = RowKey(fallback.row)
         if bucket := buckets.get(bucket_of(row)):
             line = {
@@ -234,35 +194,31 @@ def _report_older(root: Path, buckets: Mapping[BucketId, BucketSummary]) -> int:
                 "lost_modified": _format_time(fallback.lost_mtime_ms),
             }
             lines.append(msgspec.json.encode(line))
-    if lines:
-        _append(root / OLDER_OBJECTS_FILE, lines)
+    _append(root / OLDER_OBJECTS_FILE, lines)
     (root / FALLBACKS_FILE).unlink(missing_ok=True)
     return len(lines)
 
 
 def _append(path: Path, lines: Sequence[bytes]) -> None:
+    if not lines:
+        return
     with path.open("ab") as report:
         report.write(b"\n".join(lines) + b"\n")
         report.flush()
         os.fsync(report.fileno())
 
 
-def _describe(root: Path, as_of_ms: int, deleted: int, kept: int, set_aside: int) -> str:
-    """Returns the message for the operator, given the numbers of deleted and kept versions, and of later files."""
+def _describe(root: Path, as_of_ms: int, missing: int, set_aside: int) -> str:
+    """Returns the message for the operator, given the numbers of unreadable versions, and of later files."""
     text = (
         f"the store was recovered from a copy that was made while it ran. Changes after {_format_time(as_of_ms)} are "
         "missing, so access keys that were revoked since then are valid again"
     )
-    if deleted:
+    if missing:
         text += (
-            f". {deleted:,} objects or parts are missing because the copy lacks their data: "
-            f"see {root / MISSING_OBJECTS_FILE}"
-        )
-    if kept:
-        text += (
-            f". {kept:,} versions from MinIO cannot be read because the copy lacks their moved data: see "
-            f"{root / MISSING_OBJECTS_FILE}, and upload them again or delete them. "
-            "The copy may still have their originals"
+            f". {missing:,} objects or parts cannot be read because their files are missing: see "
+            f"{root / MISSING_OBJECTS_FILE}. If the restore has not ended, stop the node, and repeat the restore. "
+            "Otherwise upload them again, or delete them"
         )
     if set_aside:
         text += (

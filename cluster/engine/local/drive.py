@@ -1,6 +1,6 @@
 """A drive in a local directory, which stores registers in its index and shards in files."""
 
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
@@ -217,8 +217,13 @@ class LocalDrive(IndexedDrive):
 
         return await self._threads.run(examine, may_take_long=True)
 
+    def queue_missing(self, shards: Iterable[ShardRow]) -> None:
+        """Queues the shards that a restored copy lacks for repair, so that no new object shares their data."""
+        for shard in shards:
+            self._rows.queue_repair(shard, "the restored copy lacks its file")
+
     async def end_restore(self) -> None:
-        """Records that the index and the files of a restored copy agree. Raises DriveError."""
+        """Records that a restored copy has been examined. Raises DriveError."""
         self._commits.batch.ctl[RESTORED] = b""
         if not await self._commits.committed(self._commits.seq):
             raise DriveError(self._commits.failed)

@@ -175,7 +175,7 @@ def test_a_copy_that_lacks_the_shards_of_a_moved_version_keeps_it_and_its_origin
         with copy.serving():
             assert copy.ask("GET", "/files/parts")[0] >= 500
             block_until(lambda log=copy.log, event=event: event in log.read_text())
-            assert "1 versions from MinIO cannot be read" in copy.warnings()
+            assert "1 objects or parts cannot be read" in copy.warnings()
             (report,) = copy.drives[0].rglob("missing-objects.jsonl")
             assert json.loads(report.read_text())["key"] == "parts"
             original = (copy.drives[0] / "files/parts").read_bytes()

@@ -84,9 +84,15 @@ class Model:
         # Without a grace period, a copy can lack a key's data, but have that of an earlier version.
         has_older = (node.drive(1) / OLDER_OBJECTS_FILE).exists()
         older = read_report(node, OLDER_OBJECTS_FILE) if has_older else []
+        has_missing = (node.drive(1) / MISSING_OBJECTS_FILE).exists()
+        missing = read_report(node, MISSING_OBJECTS_FILE) if has_missing else []
         with client_of(node) as client:
             for key, values in self.values.items():
                 status, _, body = client.ask("GET", f"/data/{key}")
+                if f"/data/{key}" in missing:
+                    assert (status, len(values) > 1) == (503, True), key
+                    present.append(key)
+                    continue
                 assert status in {200, 404}, key
                 is_allowed = (
                     body in values if status == 200 else values == [None] or len(values) > 1
@@ -204,44 +210,60 @@ def test_the_commands_of_the_guide_back_up_a_larger_store(node, tmp_path):
     ("is_shared", "versions"),
     [(False, 1), pytest.param(True, 1, marks=LONG), pytest.param(False, 150, marks=LONG)],
 )
-def test_the_start_says_what_a_copy_lacks(node, tmp_path, is_shared, versions):
+def test_what_a_restore_lacks_is_named_and_serves_when_it_arrives(tmp_path, is_shared, versions):
     def put(key, content, query=""):
         before = set(node.root.glob("drive1/shards/*/*"))
         assert client.ask("PUT", f"/data/{key}", content * 70_000, query)[0] == 200
         (path,) = set(node.root.glob("drive1/shards/*/*")) - before
         return path.relative_to(node.root)
 
-    backup = tmp_path / "backup"
-    with client_of(node) as client:
-        client.ask("PUT", "/data")
-        client.ask("PUT", "/data", VERSIONING, "versioning=")
-        if is_shared:
-            run(node, "bucket", "dedup", "data", "on")
-        put("replaced", b"old")
-        upload = re.search(
-            "<UploadId>(.*?)<", client.ask("POST", "/data/open", query="uploads=")[2].decode()
-        )[1]
-        lacking = [put("replaced", b"new") for _ in range(versions)]
-        lacking.append(put("open", b"part", f"partNumber=1&uploadId={upload}"))
-        short = put("short", b"short")
-        list(copy_slowly(node.root, backup, Random(0)))
-        later = put("later", b"later")
-    shutil.copy(node.root / later, backup / later)
-    for path in lacking:
-        (backup / path).unlink()
-    os.truncate(backup / short, (backup / short).stat().st_size - 1)
-    restore(node, backup)
-    assert ask(node, "GET", "/data/replaced") == (200, b"old" * 70_000)
-    assert ask(node, "HEAD", "/data/short")[0] == 404
-    report = [
-        json.loads(line)["key"]
-        for line in (node.drive(1) / MISSING_OBJECTS_FILE).read_text().splitlines()
-    ]
-    assert sorted(report) == ["open", *["replaced"] * versions, "short"]
-    assert any(f"{len(report)} objects or parts" in text for text in node.status()["warnings"])
-    assert (node.drive(1) / "damaged" / later.name).exists()
-    ask(node, "PUT", "/data/short", b"short" * 70_000)
-    assert ask(node, "GET", "/data/short") == (200, b"short" * 70_000)
+    backup, whole = tmp_path / "backup", tmp_path / "whole"
+    with running_node(tmp_path / "volume", drives=1) as node:
+        with client_of(node) as client:
+            client.ask("PUT", "/data")
+            if is_shared:
+                run(node, "bucket", "dedup", "data", "on")
+            put("overwritten", b"former")
+            lacking = [put("overwritten", b"overwritten")]
+            client.ask("PUT", "/data", VERSIONING, "versioning=")
+            put("replaced", b"old")
+            lacking += [put("replaced", b"%d" % number) for number in range(versions - 1)]
+            lacking += [put("replaced", b"replaced"), put("again", b"again")]
+            reply = client.ask("POST", "/data/open", query="uploads=")[2].decode()
+            upload = re.search("<UploadId>(.*?)<", reply)[1]
+            lacking.append(put("open", b"part", f"partNumber=1&uploadId={upload}"))
+            before = list_shards(node)
+            upload_parts(client, "/data/parts", [b"parts" * 70_000])
+            lacking += [path.relative_to(node.root) for path in list_shards(node) - before]
+            short = put("short", b"short")
+            list(copy_slowly(node.root, backup, Random(0)))
+            later = put("later", b"later")
+        copied_at = time.time()
+        block_until(lambda: time.time() > copied_at + 1.1)  # a restore begins later than that
+        shutil.copytree(backup, whole)
+        shutil.copy(node.root / later, backup / later)
+        for path in lacking:
+            (backup / path).unlink()
+        os.truncate(backup / short, 1000)
+        restore(node, backup)
+        keys = ["again", "overwritten", "parts", "replaced", "short"]
+        assert [ask(node, "GET", f"/data/{key}")[0] for key in keys] == [503] * len(keys)
+        report = read_report(node, MISSING_OBJECTS_FILE)
+        assert set(report) == {f"/data/{key}" for key in (*keys, "open")}
+        assert any(f"{len(report)} objects or parts" in text for text in node.status()["warnings"])
+        assert (node.drive(1) / "damaged" / later.name).exists()
+        ask(node, "PUT", "/data/open", b"part" * 70_000)
+        assert ask(node, "GET", "/data/open") == (200, b"part" * 70_000)
+        ask(node, "PUT", "/data/again", b"again" * 70_000)
+        assert ask(node, "GET", "/data/again") == (200, b"again" * 70_000)
+
+        node.stop()
+        node.start()
+        for path in *lacking, short:
+            shutil.copy2(whole / path, node.root / path)
+        for key in keys:
+            assert ask(node, "GET", f"/data/{key}") == (200, key.encode() * 70_000)
+        block_until(lambda: node.storectl("cluster", "status").returncode == 0)
 
 
 def read_report(node, name):
@@ -273,8 +295,8 @@ def test_a_key_falls_back_to_the_version_whose_data_the_copy_has(tmp_path, is_la
     def check():
         for path, body in expected.items():
             assert ask(node, "GET", path) == (200, body), path
-        for path in "/data/deleted", "/data/recreated":
-            assert ask(node, "HEAD", path)[0] == 404
+        assert ask(node, "GET", "/data/deleted")[0] == 404
+        assert ask(node, "GET", "/data/recreated")[0] == 503
 
     versions, backup = defaultdict(list), tmp_path / "backup"
     sizes = {f"/data/{size}": size for size in (0, 900, 16_000, 70_000)}
@@ -352,6 +374,20 @@ def test_a_copy_that_overlaps_a_stop_is_told_from_an_unfinished_restore(tmp_path
         if is_overlapping:
             assert ask(node, "GET", "/data/key") == (200, b"old" * 70_000)
             assert read_report(node, OLDER_OBJECTS_FILE) == ["/data/key"]
+
+
+@LONG
+def test_a_copy_that_takes_the_index_last_has_each_key(tmp_path):
+    backup = tmp_path / "backup"
+    with running_node(tmp_path / "volume", drives=1) as node:
+        ask(node, "PUT", "/data")
+        ask(node, "PUT", "/data/key", b"old" * 70_000)
+        list(copy_slowly(node.root, backup, Random(0)))
+        ask(node, "PUT", "/data/key", b"new" * 70_000)
+        for path in node.drive(1).glob(f"{INDEX_FILE}*"):
+            shutil.copy2(path, backup / "drive1")
+        restore(node, backup)
+        assert ask(node, "GET", "/data/key") == (200, b"old" * 70_000)
 
 
 def list_shards(node):

@@ -13,16 +13,19 @@ def copy_slowly(source: Path, target: Path, rng: Random) -> Iterator[Path]:
 
     As `rsync -a --inplace` does, it skips files whose size and time are unchanged, and deletes nothing.
     """
-    waiting = [Path()]
+    waiting, directories = [Path()], {}
     while waiting:
         name = waiting.pop(rng.randrange(len(waiting)))
         with suppress(FileNotFoundError):
             status = (source / name).lstat()
             if stat.S_ISDIR(status.st_mode):
                 (target / name).mkdir(0o700, exist_ok=True)
+                directories[target / name] = status.st_atime_ns, status.st_mtime_ns
                 waiting += sorted(name / entry.name for entry in (source / name).iterdir())
             elif stat.S_ISREG(status.st_mode) and not _is_unchanged(status, target / name):
                 yield from _copy_file(source / name, target / name, rng)
+    for directory, times in directories.items():
+        os.utime(directory, ns=times)
 
 
 def _is_unchanged(status: os.stat_result, copy: Path) -> bool:

@@ -1,5 +1,6 @@
 """Compares the index of a live copy with its shard files, which were copied earlier or later. All calls block."""
 
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -22,6 +23,8 @@ from cluster.register.records import KeyState, Part, Version, decode_state, name
 
 _ROWS_AT_A_TIME = 1024
 _MTIME_LAG_MS = 50  # the kernel dates files by a coarse clock
+_SAME_MOMENT_MS = 1000  # rsync does not set the time of a directory if the second is right
+_IS_GARBAGE = "SELECT count(*) FROM garbage WHERE data_id=?"  # its file goes before its row
 _IS_AWAITED = "SELECT count(*) FROM heal WHERE data_id=?"  # a record names it (I17)
 
 
@@ -36,28 +39,28 @@ class CopiedShards:
 
     def find_without_data(
         self, start: RowKey
-    ) -> tuple[list[tuple[HeadRow, Version]], RowKey | None]:
-        """Returns the versions in the next rows whose data the copy lacks, and the start of the next page, or None."""
+    ) -> tuple[list[tuple[HeadRow, Version, list[ShardRow]]], RowKey | None]:
+        """Returns the versions in the next rows that lack data, with those shards, and the start of any next page."""
         heads = self._index.checked_heads(start, None, _ROWS_AT_A_TIME)
         lacking = []
         for _, head in heads:
             if head is None:
                 continue
-            versions = decode_state(head.state).versions
-            lacking += [(head, version) for version in versions if self.lacks_data(head, version)]
+            for version in decode_state(head.state).versions:
+                parts = self.list_parts(head, version)
+                if any(map(self.lacks, parts)):
+                    lacking.append((head, version, list(self.list_lacking(parts))))
         following = RowKey(heads[-1][0] + b"\0") if len(heads) == _ROWS_AT_A_TIME else None
         return lacking, following
 
     def list_parts(self, head: HeadRow, version: Version) -> list[Part]:
-        """Returns the parts of one of a row's versions."""
+        """Returns the parts of one of a row's versions that the drive should have."""
+        if version.tiered is not None:
+            return []
         return named_parts(
             KeyState((version,)),
             lambda body: self._index.body(unpack_bodies(head.bodies).get(body, 0)),
         )
-
-    def lacks_data(self, head: HeadRow, version: Version) -> bool:
-        """Returns whether the copy lacks data of one of a row's versions."""
-        return version.tiered is None and any(map(self.lacks, self.list_parts(head, version)))
 
     def lacks(self, part: Part) -> bool:
         """Returns whether the copy lacks the data of a part, or that of the shared body to which it refers."""
@@ -77,6 +80,22 @@ class CopiedShards:
                 if path.stat().st_size >= expected_bytes:
                     return False
         return is_incomplete(path, self._cluster, self._files)
+
+    def list_lacking(self, parts: Iterable[Part]) -> Iterator[ShardRow]:
+        """Yields the rows of the shards that the copy lacks of these parts, or of their shared bodies."""
+        for part in filter(self.lacks, parts):
+            if part.shared is None:
+                yield from self._index.shards_of(part.data_id)
+            elif head := self._index.heads([part.shared.row]).get(part.shared.row):
+                for body in decode_state(head.state).versions:
+                    yield from self.list_lacking(body.parts)
+
+    def was_never_copied(self, version: Version, parts: Iterable[Part], as_of_ms: int) -> bool:
+        """Returns whether the mtimes show that one of a version's parts is not in the backup, and so cannot arrive."""
+        return any(
+            _was_copied_earlier(self._root, row, as_of_ms, version.version_ballot.hlc)
+            for row in self.list_lacking(parts)
+        )
 
     def set_aside_newer(self, as_of_ms: int) -> int:
         """Moves the files that may be of objects written after the index to `damaged`, and returns their number.
@@ -108,26 +127,39 @@ class CopiedShards:
 def were_shards_copied_earlier(root: Path, index: Index, as_of_ms: int) -> bool:
     """Returns whether the mtimes show that a shard was copied before it was complete. Raises OSError or apsw.Error.
 
-    `as_of_ms` is the time of the state that the index has, and the shards of the day before that are examined. A
-    missing file alone proves nothing, because a restore may be unfinished, and its versions must not be deleted then.
+    `as_of_ms` is the time of the state that the index has, and the shards of the day before that are examined.
     """
     after = DataId(max(0, as_of_ms - MAX_PUT_MS).to_bytes(6))
     while rows := index.shards_after(after, _ROWS_AT_A_TIME):
-        if any(_was_copied_earlier(root, row, as_of_ms) for row in rows):
+        earlier = (row for row in rows if data_id_hlc(row.data_id) <= as_of_ms)
+        if any(
+            _was_copied_earlier(root, row, as_of_ms, data_id_hlc(row.data_id))
+            and not index.connection.execute(_IS_GARBAGE, (row.data_id,)).get
+            for row in earlier
+        ):
             return True
         after = rows[-1].data_id
     return False
 
 
-def _was_copied_earlier(root: Path, row: ShardRow, as_of_ms: int) -> bool:
-    """Returns whether the file of a row was copied while it was written, or its directory before that."""
-    begun_ms = data_id_hlc(row.data_id)
-    if row.body is not None or begun_ms > as_of_ms:
+def _was_copied_earlier(root: Path, row: ShardRow, as_of_ms: int, commit_ms: int) -> bool:
+    """Returns whether the file of a row was copied while it was written, or its directory before that.
+
+    A missing file alone proves nothing, because a restore may be unfinished. `commit_ms` is the time of its record.
+    """
+    if row.body is not None:
         return False
     path = shard_path(root, row.data_id, row.position)
     with suppress(FileNotFoundError):
         status = path.stat()
         return status.st_size < row.payload_bytes and status.st_mtime * 1000 < as_of_ms
     with suppress(FileNotFoundError):
-        return path.parent.stat().st_mtime * 1000 < begun_ms - _MTIME_LAG_MS
+        changed_ms = path.parent.stat().st_mtime * 1000
+        if changed_ms < min(data_id_hlc(row.data_id), as_of_ms) - _MTIME_LAG_MS:
+            return True
+        # A change at the moment of the upload may be that of this file, unless another file explains it.
+        return changed_ms < commit_ms + _SAME_MOMENT_MS and any(
+            other.stat().st_mtime * 1000 > changed_ms - _SAME_MOMENT_MS
+            for other in path.parent.iterdir()
+        )
     return False

@@ -1,4 +1,4 @@
-"""Gives a key its former version back if a restored copy lacks the data of the current one (ADR 110, I39).
+"""Gives a key its former version back if a backup was made without the data of the current one (ADR 110, I39).
 
 This runs while the drive is being opened, because the data of a former version is garbage, which the drive would
 collect. It writes rows without a ballot, which only the one drive of a store can do. All calls block.
@@ -41,12 +41,13 @@ _SPILLS_AT_A_TIME = 64
 
 
 class Fallback(msgspec.Struct, frozen=True):
-    """A key whose current version is an older one, because the copy lacks the data of the latest."""
+    """A key whose current version is an older one, because the data of the latest was never copied."""
 
     row: bytes
     mtime_ms: int
     etag: str
     lost_mtime_ms: int
+    lost: tuple[bytes, ...] = ()  # the packed ballots of the versions that have to give way
 
 
 _decoder = msgspec.json.Decoder(Fallback)
@@ -81,18 +82,22 @@ class VersionFallback:
         for start in range(0, len(formers), _KEYS_AT_A_TIME):
             batch = Batch()
             fallbacks = []
-            for head, former in formers[start : start + _KEYS_AT_A_TIME]:
+            for head, former, successors in formers[start : start + _KEYS_AT_A_TIME]:
                 lost = decode_state(head.state).versions[0]
                 version = former.version
-                if self._is_held(head, version) or self._put_back(head, former, batch):
+                if self._is_held(head, version) or self._put_back(head, former, successors, batch):
                     fallbacks.append(
-                        Fallback(head.row, version.mtime_ms, version.etag, lost.mtime_ms)
+                        Fallback(
+                            head.row, version.mtime_ms, version.etag, lost.mtime_ms, successors
+                        )
                     )
             self._record(fallbacks)
             apply(batch)
 
-    def _find_formers(self, as_of_ms: int) -> Iterator[tuple[HeadRow, FormerVersion]]:
-        """Yields each key whose current version lacks data, with the latest predecessor that has its data.
+    def _find_formers(
+        self, as_of_ms: int
+    ) -> Iterator[tuple[HeadRow, FormerVersion, tuple[bytes, ...]]]:
+        """Yields each key whose current version was never copied, the last predecessor with data, and its successors.
 
         A version that was written after a deletion has no predecessor, so nothing from before a deletion is found.
         """
@@ -103,7 +108,7 @@ class VersionFallback:
         for time_ms, former in self._read_formers():
             row = RowKey(former.row)
             version = former.version
-            if row not in best and not self._read_if_lacking(row):
+            if row not in best and not self._read_if_uncopied(row, as_of_ms):
                 continue
             # A file in the copy shows that its version is recent. The index has no such evidence.
             is_recent = has_files(version) or time_ms > since_ms
@@ -111,19 +116,26 @@ class VersionFallback:
             ballot = version.version_ballot.pack()
             if is_recent and not any(map(self._shards.lacks, former.parts)):
                 by_successor[former.successor] = former
-            elif ballot in by_successor:
+            elif ballot in by_successor and self._is_gone(former, as_of_ms):
                 # This version cannot be brought back, so its successor inherits its own best predecessor.
                 by_successor[former.successor] = by_successor[ballot]
             if version.version_id is None:  # it has been replaced, and cannot become current again
                 by_successor.pop(ballot, None)
         for row, by_successor in best.items():
-            head = self._read_if_lacking(row)
+            head = self._read_if_uncopied(row, as_of_ms)
             if head is None:
                 continue
             current = decode_state(head.state).versions[0]
             fallback = by_successor.get(current.version_ballot.pack())
             if fallback is not None:
-                yield head, fallback
+                successors = (ballot for ballot, one in by_successor.items() if one is fallback)
+                yield head, fallback, tuple(successors)
+
+    def _is_gone(self, former: FormerVersion, as_of_ms: int) -> bool:
+        """Returns whether a version without data was never copied, or had been collected by the time of the copy."""
+        if not any(self._shards.list_lacking(former.parts)):
+            return True
+        return self._shards.was_never_copied(former.version, former.parts, as_of_ms)
 
     def _was_paused(self) -> bool:
         """Returns whether background work is paused in the state that the copy has."""
@@ -144,16 +156,17 @@ class VersionFallback:
             if commit is not None:
                 yield from ((commit.time_ms, decode_note(note)) for note in commit.changes)
 
-    def _read_if_lacking(self, row: RowKey) -> HeadRow | None:
-        """Returns the row of a key if the copy lacks the data of its current version, which a client has written."""
+    def _read_if_uncopied(self, row: RowKey, as_of_ms: int) -> HeadRow | None:
+        """Returns the row of a key if a client has written its current version, whose data was never copied."""
         head = self._index.heads([row]).get(row)
         version = decode_state(head.state).live if head else None
         if head is None or version is None or version.is_imported_in_place:
             return None
-        return head if self._shards.lacks_data(head, version) else None
+        parts = self._shards.list_parts(head, version)
+        return head if self._shards.was_never_copied(version, parts, as_of_ms) else None
 
     def _is_held(self, head: HeadRow, version: Version) -> bool:
-        """Returns whether a key still has a version, which becomes current when those without data are deleted."""
+        """Returns whether a key still has a version, which becomes current when its successors are deleted."""
         return any(
             held.version_ballot == version.version_ballot
             for register in chain([head], self._read_spills(head.row))
@@ -167,18 +180,20 @@ class VersionFallback:
             yield from (spill for _, spill in spills if spill)
             start = RowKey(spills[-1][0] + b"\0")
 
-    def _put_back(self, head: HeadRow, former: FormerVersion, batch: Batch) -> bool:
+    def _put_back(
+        self, head: HeadRow, former: FormerVersion, successors: Container[bytes], batch: Batch
+    ) -> bool:
         """Adds the former version to the row in `batch`, and returns whether that was possible.
 
-        It takes the place of the version with the same id, which is usually the null version. If that one has its data,
-        nothing is changed.
+        It takes the place of the version with the same id, which is usually the null version. If that one is not among
+        the `successors` without data, nothing is changed.
         """
         state = decode_state(head.state)
         version = former.version
         if has_moved(version, state):  # the record may not hold its id any more
             version = replace(version, version_id=None, null_order=version.order)
         replaced = [held for held in state.versions if held.version_id == version.version_id]
-        if not all(self._shards.lacks_data(head, held) for held in replaced):
+        if not all(held.version_ballot.pack() in successors for held in replaced):
             return False
         for held in replaced:
             for part in self._shards.list_parts(head, held):

@@ -43,6 +43,7 @@ from cluster.engine.rows.layout_copy import read_layout
 # Control value: the wall time in ms of the live copy that the drive was restored from, until its node has examined it.
 RESTORED = "restored"
 _ALWAYS_VERIFIED_BYTES = 32 << 20  # an index of this size is verified in about half a second
+_UNSYNCED_MS = 5000  # by which the index can be ahead of the synced part of the journal
 _FAILED = "the drive has left service with an error"
 _TORN_COPY = (
     f"{COPIED}, and {{}}. Restore a snapshot of the file system, or a copy of the stopped node"
@@ -149,15 +150,19 @@ class IndexOpening:
             is_journal_copied=is_journal_copied,
         )
         prepared = self._keep_or_rebuild(evidence, has_failed=has_failed)
-        if evidence.is_copy and not prepared.is_live_copy and self._overlaps_stop(end):
+        if (
+            evidence.is_copy
+            and not prepared.is_live_copy
+            and self._has_earlier_shards(end.entry.time_ms)
+        ):
             return attrs.evolve(prepared, is_live_copy=True)
         return prepared
 
-    def _overlaps_stop(self, end: JournalEnd) -> bool:
-        """Returns whether the copy has the index of a stopped store, but shard files from while that still ran."""
+    def _has_earlier_shards(self, as_of_ms: int) -> bool:
+        """Returns whether the shard files were copied before the index, whose state is that of about this time."""
         try:
             with self._open() as index:
-                return were_shards_copied_earlier(self._root, index, end.entry.time_ms)
+                return were_shards_copied_earlier(self._root, index, as_of_ms)
         except apsw.Error as error:
             if classify_error(error) is not ErrorClass.BROKEN:
                 raise
@@ -324,7 +329,12 @@ class IndexOpening:
             loss = build_index(self._root, rebuilt, files, self._vfs)
             if loss and index.exists:
                 raise DamagedJournalError(loss)
-            if evidence.may_follow_power_failure and self._is_intact(covering=rebuilt):
+            if (
+                evidence.may_follow_power_failure
+                and self._is_intact(covering=rebuilt)
+                # A copy may have taken the index after the journal, which has the notes for the fallbacks.
+                and not self._has_earlier_shards(evidence.end.entry.time_ms + _UNSYNCED_MS)
+            ):
                 return PreparedIndex(end=evidence.end, is_live_copy=True)
             for suffix in "log", "wal":
                 files.unlink(self._place / f"{INDEX_FILE}-{suffix}")
