@@ -39,7 +39,9 @@ from cluster.base.capacity import REQUIRED_BYTES, memory_bytes
 from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drive_lifecycle.start_plan import NO_ANSWER, inspect_directories
+from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.format import DirectoryContent
+from cluster.engine.local.ownership import refuse_other_owner
 from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.client import check_seeds
 from cluster.node.join.cluster_secret import ClusterSecret
@@ -237,6 +239,8 @@ def _lock_state(config: Config, state: Path, launch: Launch, *, may_join: bool) 
         check_directories(launch.directories, state)
     directory = open_state_directory(state)
     directory.lock()
+    # That lock does not reach through FUSE, and this start must not replace the files of a running node.
+    call_for_directories(refuse_other_owner, only_directories(drives))
     mark_as_node(state)
     if lost is not None:
         directory.write_record(replace(lost, directory=directory.locate()))

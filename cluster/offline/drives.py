@@ -14,13 +14,13 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId
 from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.local.directory_lock import LOCK_FILE
 from cluster.engine.local.external_index.location import IndexUnavailableError, find_index
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import DirectoryContent, FoundDirectory
 from cluster.engine.local.index_damage.former_indexes import find_former_indexes
 from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE, DamagedJournalError
 from cluster.engine.local.index_damage.journal.replay import build_index
+from cluster.engine.local.ownership import LOCK_FILE
 from cluster.layout.document import Layout
 from cluster.layout.levels import check_upgraded
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError

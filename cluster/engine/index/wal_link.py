@@ -9,6 +9,7 @@ A page that fails its checksum and is not in the log is really corrupt.
 """
 
 import os
+import shutil
 from contextlib import suppress
 from pathlib import Path
 
@@ -34,6 +35,25 @@ def keep_log(index: Path) -> None:
     kept.unlink(missing_ok=True)
     with suppress(OSError):  # the file system may not support hard links
         os.link(log, kept)
+
+
+def renew_log_file(index: Path, scratch: Path) -> None:
+    """Moves the log of a closed index into a new file, by way of `scratch`, so that old descriptors cannot change it.
+
+    The log stays as it is if it cannot be copied, as on a full disk. The caller must sync the directory.
+    """
+    log, kept = _names(index)
+    restore_log(index)
+    try:
+        scratch.touch(0o600)
+        shutil.copyfile(log, scratch)
+        with scratch.open("rb") as file:
+            os.fdatasync(file.fileno())
+    except OSError:
+        scratch.unlink(missing_ok=True)
+        return
+    scratch.replace(log)
+    kept.unlink(missing_ok=True)
 
 
 def _names(index: Path) -> tuple[Path, Path]:

@@ -18,6 +18,7 @@ from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
+from cluster.engine.local.ownership import TakenOverError
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.space.free_space import FreeSpace, JournalUsage
 from cluster.engine.os_errors import IndexFault, StorageFailure, is_shortage
@@ -104,6 +105,12 @@ class DriveTasks:
                 return DriveState.WRONG, StorageFailure(reason, IndexFault.UNAVAILABLE)
             if may_sleep and self._directory.guard.is_unchanged():
                 return None
+            try:
+                self._directory.ownership.check()
+            except TakenOverError as error:
+                return DriveState.WRONG, StorageFailure(str(error))
+            except OSError:
+                pass  # the guard tells what has happened to the directory
             self._directory.small_files.remember()  # while the page cache still has the new ones
             if fault := self._directory.guard.check():
                 state, reason = fault

@@ -18,6 +18,7 @@ from cluster.engine.index.group_commit import COMMIT_SEQ, ROLLBACK
 from cluster.engine.index.incarnations import INCARNATIONS
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE, Index
+from cluster.engine.index.wal_link import renew_log_file
 from cluster.engine.index.whole_tables import check_totals
 from cluster.engine.local.directory_lock import DirectoryGuard, DriveLock
 from cluster.engine.local.external_index.attachment import ExternalIndex
@@ -36,6 +37,7 @@ from cluster.engine.local.index_damage.pages.repair import IndexRepair, Repairin
 from cluster.engine.local.index_damage.verification import reloaded_from_disk, verify_pages
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
 from cluster.engine.local.opened_mark import was_opened
+from cluster.engine.local.ownership import Ownership
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.local.scrub.small_files import SmallFiles
 from cluster.engine.local.shards.files import make_directories, skip_empty_directories
@@ -53,6 +55,25 @@ _VERIFIED_FRAMES_PER_SECOND = 256
 _RESTORED_AT_OPENING = 64  # steps of IndexRepair.restore; the others follow in service
 # A lost write can hide the last bodies. If their rowids were used again, a row would name the data of another object.
 _ROWIDS_PER_COMMIT = 4096
+
+
+class _OwnerLock:
+    """A lock for writers, which raises OSError instead of admitting one after another process has taken the drive."""
+
+    def __init__(self, ownership: Ownership) -> None:
+        self._ownership = ownership
+        self.unchecked = threading.Lock()
+
+    def __enter__(self) -> None:
+        self.unchecked.acquire()
+        try:
+            self._ownership.check()
+        except BaseException:
+            self.unchecked.release()
+            raise
+
+    def __exit__(self, *_: object) -> None:
+        self.unchecked.release()
 
 
 class DriveDirectory:
@@ -101,10 +122,12 @@ class DriveDirectory:
         self._log_checked_at = time.monotonic()  # noqa: TID251 - threads have no Trio clock
         self._snapshot_bytes = 0  # at the last `measure_snapshot`
         self._checkpointing = threading.Lock()
-        self._committing = threading.Lock()  # never held while waiting for `_checkpointing`
         self._lock = DriveLock(root)
         with ExitStack() as on_error, ExitStack() as verifying:
             on_error.callback(self._lock.release)
+            self.ownership = self._lock.claim()
+            # It is never held while waiting for `_checkpointing`.
+            self._committing = _OwnerLock(self.ownership)
             _tidy(root)
             self._locate_index(drive, index_directories, on_error)
             place = self.index_root
@@ -113,6 +136,8 @@ class DriveDirectory:
 
             # The closed index is examined first, because it may have to be rebuilt from the journal.
             _evict_log(place, files)
+            if self.ownership.may_have_rival:  # it may be paused in the middle of a commit
+                renew_log_file(place / INDEX_FILE, place / NEXT_INDEX)
             last_commit = acknowledged if knows_last_commit else None
             recover = partial(recover_index, place, vfs, files, last_commit=last_commit)
             self.prepared = IndexOpening(root, place, drive, files, vfs, recover).prepare(
@@ -266,7 +291,7 @@ class DriveDirectory:
 
     def drop_cache(self) -> None:
         """Frees the page cache of the writer's connection."""
-        with self._committing:
+        with self._committing.unchecked:
             self.writer.drop_cache()
 
     def open_reader(self) -> Index:
@@ -324,6 +349,7 @@ class DriveDirectory:
                 access.rehearse(batch)
 
         self.repair.attempt(work, probe)
+        self.ownership.check()  # a successor that claims the drive after this will find the commit
 
     def measure_snapshot(self) -> int:
         """Returns about how many bytes a new journal would have. Raises as `apply`."""
@@ -352,6 +378,7 @@ class DriveDirectory:
 
         The new journal is valid only if the index is whole, and loses no page meanwhile.
         """
+        self.ownership.check()
         repair = self.repair
         cuts = repair.cuts
         return self.journal.rewrite_some(
@@ -441,6 +468,7 @@ class DriveDirectory:
 
     def _check_log(self) -> None:
         """Calls `_verify_log` while commits go on, unless the log is too busy. The caller holds `_checkpointing`."""
+        self.ownership.check()
         now = time.monotonic()  # noqa: TID251 - threads have no Trio clock
         allowed = max(now - self._log_checked_at, 1) * _VERIFIED_FRAMES_PER_SECOND
         if len(self.checkpointer.list_frames()) <= allowed:

@@ -10,17 +10,18 @@ from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveState
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.format import inspect_directory
+from cluster.engine.local.ownership import LOCK_FILE, Ownership, refuse_other_owner
 from cluster.engine.local.shards.files import find_missing_directories
 from cluster.engine.os_errors import is_shortage
 from cluster.state.durable_files import UNSUPPORTED_ADVICE, is_unsupported
 
-LOCK_FILE = "lock"
-
 
 class DriveLock:
-    """A lock that keeps other processes of this machine from opening the drive."""
+    """A lock that keeps other processes from opening the drive, as far as it reaches. See `claim` for the others."""
 
     def __init__(self, root: Path) -> None:
+        self._root = root
+        refuse_other_owner(root)
         self._fd = os.open(root / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -31,6 +32,10 @@ class DriveLock:
             raise ConfigError(
                 f"{root} is in use by another storectl process: stop that one first"
             ) from error
+
+    def claim(self) -> Ownership:
+        """Makes this process the owner of the drive, until another claims it. Raises OSError."""
+        return Ownership(self._root, self._fd)
 
     def release(self) -> None:
         """Unlocks the drive. Calling it again has no effect."""

@@ -172,14 +172,14 @@ class FileOps:
 
 def _device_id(device: int) -> int:
     """Returns 63 bits that identify a device of this machine among those of all machines, or 0 if it cannot."""
-    kernel = _kernel_id()
+    kernel = kernel_id()
     if not kernel:
         return 0
     return (kernel ^ device) & ((1 << 63) - 1)
 
 
 @functools.cache
-def _kernel_id() -> int:
+def kernel_id() -> int:
     """Returns the random number that identifies the running kernel, or 0 if it has none."""
     try:
         return uuid.UUID(Path("/proc/sys/kernel/random/boot_id").read_text().strip()).int

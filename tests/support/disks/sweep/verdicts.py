@@ -145,7 +145,8 @@ DEVIATIONS = (
 
 # The files that have no row, by the reason for that.
 NOT_SWEPT = {
-    "They have no content.": ("lock", "admin.sock", "import", "written-by-root"),
+    "They have no content.": ("admin.sock", "import", "written-by-root"),
+    "Each opening of the drive overwrites it.": ("lock",),
     "They exist only beside the files of an imported MinIO.": (
         "import.json", "import-report.jsonl",
     ),

@@ -568,7 +568,7 @@ def test_the_free_list_is_read_from_the_disk_before_commits_are_held(sample, tmp
 
         def read(self, fd, buffers, offset):
             if self.directory:
-                first_reads.setdefault(offset, self.directory._committing.locked())
+                first_reads.setdefault(offset, self.directory._committing.unchecked.locked())
             return super().read(fd, buffers, offset)
 
     with copied(sample, tmp_path, files := WatchedFiles()) as files.directory:
