@@ -48,7 +48,7 @@ def describe_rollback(*, acknowledged: int, found: int) -> str:
         return ""
     return (
         f"{acknowledged - found} commits were lost that had been reported as durable: "
-        "the disk does not honor fsync, or an old copy of the drive was restored"
+        "the disk does not honor fsync, or the drive was restored from an old copy, or one made while the store ran"
     )
 
 

@@ -17,6 +17,7 @@ from cluster.engine.index.check import IndexCheck
 from cluster.engine.index.group_commit import COMMIT_SEQ, ROLLBACK
 from cluster.engine.index.incarnations import INCARNATIONS
 from cluster.engine.index.rows import Batch
+from cluster.engine.index.sibling_commits import SIBLINGS, SiblingCommits
 from cluster.engine.index.sqlite import INDEX_FILE, Index
 from cluster.engine.index.wal_link import renew_log_file
 from cluster.engine.index.whole_tables import check_totals
@@ -90,6 +91,7 @@ class DriveDirectory:
         check_index: Whether to also read the whole index from the disk and verify it.
         is_alone: Whether the node knows of no other drive, so that a restored journal may be used, too.
         index_directories: Where an external index is looked for.
+        siblings: The commits of the node's drives.
 
     Raises:
         IndexUnavailableError: The index is external, and cannot be used.
@@ -113,8 +115,11 @@ class DriveDirectory:
         check_index: bool = False,
         is_alone: bool = True,
         index_directories: Sequence[Path] = (),
+        siblings: SiblingCommits | None = None,
     ) -> None:
         self.root = root
+        self._drive = drive
+        self._siblings = siblings or SiblingCommits()
         self._vfs = vfs
         self._files = files
         self.is_out_of_space = False  # the last batch did not fit, even without the ballast
@@ -229,6 +234,8 @@ class DriveDirectory:
             raise apsw.CorruptError("it is missing or empty")
         self.durable, self.rollback = resume_commits(self.writer, self.apply, drive, acknowledged)
         self.last_body = max(self.last_body, self.durable * _ROWIDS_PER_COMMIT)
+        self.sibling_commits = self.writer.value(SIBLINGS) or b""
+        self._siblings.note(drive, self.durable)
         self.scrub = self.writer.value(SCRUB)
         self.incarnations = self.writer.value(INCARNATIONS)
         make_directories(root, self._files)  # fsck may have removed some
@@ -348,8 +355,11 @@ class DriveDirectory:
             with self.frozen_log():
                 access.rehearse(batch)
 
+        self._siblings.stamp(batch)
         self.repair.attempt(work, probe)
         self.ownership.check()  # a successor that claims the drive after this will find the commit
+        if COMMIT_SEQ in batch.ctl:
+            self._siblings.note(self._drive, int(batch.ctl[COMMIT_SEQ]))
 
     def measure_snapshot(self) -> int:
         """Returns about how many bytes a new journal would have. Raises as `apply`."""

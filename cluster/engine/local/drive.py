@@ -16,6 +16,7 @@ from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import (
     ANSWERING,
     STAGING,
+    CommitWatermark,
     DriveError,
     DriveState,
     DriveStatus,
@@ -206,6 +207,19 @@ class LocalDrive(IndexedDrive):
                 f"{INDEX_DAMAGED}: a row fails its checksum", IndexFault.CORRUPT
             )
             self.health.fail(failure, DiskErrorKind.CHECKSUM)
+
+    def compare_with_siblings(self) -> None:
+        """Takes the drives out of service that were copied earlier than others of the running node."""
+        directory = self.directory
+
+        def check(commit: int) -> None:
+            if commit > directory.durable and self.state in ANSWERING and not directory.rollback:
+                self.check_rollback(CommitWatermark(0, commit))
+
+        is_copied = directory.prepared.is_copied
+        self._settings.siblings.compare(
+            self.drive_id, directory.sibling_commits, check if is_copied else None
+        )
 
     async def examine_copy(self, work: Callable[[CopiedShards], _T]) -> _T:
         """Runs `work` on the committed rows in a thread. Raises DriveError, or what `work` raises."""
@@ -591,6 +605,7 @@ async def open_local_drive(
             check_index=check_index,
             is_alone=is_alone,
             index_directories=opening.settings.index_directories,
+            siblings=opening.settings.siblings,
         )
         directory.fall_back(cluster, opening.settings.read_grace_ms)
         return directory
@@ -599,4 +614,5 @@ async def open_local_drive(
         return LocalDrive(directory, cluster, opening, files, threads)
 
     async with run_drive(opening, open_directory, make_drive) as drive:
+        drive.compare_with_siblings()
         yield drive

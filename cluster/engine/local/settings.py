@@ -8,6 +8,7 @@ import attrs
 from cluster.base.ids import RowKey
 from cluster.base.wakeups import REST_SECONDS
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
+from cluster.engine.index.sibling_commits import SiblingCommits
 from cluster.engine.local.scrubber_interface import DriveScrubber, ScrubTarget
 from cluster.register.age_rule import Limits
 
@@ -42,4 +43,5 @@ class DriveSettings:
     background: BackgroundSwitch = attrs.field(
         factory=lambda: BackgroundSwitch(BackgroundSettings())
     )
+    siblings: SiblingCommits = attrs.field(factory=SiblingCommits, eq=False)
     on_write: Callable[[RowKey], None] = lambda _: None  # see cluster.objects.write_counts

@@ -24,8 +24,10 @@ from cluster.register.records import KeyState, Part, Version, decode_state, name
 _ROWS_AT_A_TIME = 1024
 _MTIME_LAG_MS = 50  # the kernel dates files by a coarse clock
 _SAME_MOMENT_MS = 1000  # rsync does not set the time of a directory if the second is right
-_IS_GARBAGE = "SELECT count(*) FROM garbage WHERE data_id=?"  # its file goes before its row
 _IS_AWAITED = "SELECT count(*) FROM heal WHERE data_id=?"  # a record names it (I17)
+# The file of garbage goes before its row, and that of a queued shard may have been damaged before the copy.
+_IS_EXCUSED = """
+SELECT EXISTS (SELECT 1 FROM garbage WHERE data_id=?1) OR EXISTS (SELECT 1 FROM heal WHERE data_id=?1)"""
 
 
 @attrs.frozen
@@ -134,7 +136,7 @@ def were_shards_copied_earlier(root: Path, index: Index, as_of_ms: int) -> bool:
         earlier = (row for row in rows if data_id_hlc(row.data_id) <= as_of_ms)
         if any(
             _was_copied_earlier(root, row, as_of_ms, data_id_hlc(row.data_id))
-            and not index.connection.execute(_IS_GARBAGE, (row.data_id,)).get
+            and not index.connection.execute(_IS_EXCUSED, (row.data_id,)).get
             for row in earlier
         ):
             return True

@@ -48,6 +48,9 @@ _FAILED = "the drive has left service with an error"
 _TORN_COPY = (
     f"{COPIED}, and {{}}. Restore a snapshot of the file system, or a copy of the stopped node"
 )
+_EARLIER_SHARDS = (
+    "the drive was copied while the store ran, and lacks shards that it had reported as durable"
+)
 _OUTDATED = (
     "{}. Its journal lacks the last commits. To do without them, stop the node, move {} out of the drive, start the "
     "node, and run `storectl cluster recover`"
@@ -77,6 +80,7 @@ class PreparedIndex:
         is_current: Whether the journal and the index have the same commits.
         rebuilt_because: What was wrong with the former index, or "" if it was kept.
         is_damage: Whether that was the fault of the disk, and is not counted yet.
+        is_copied: Whether the drive has no journal, and its files are copies.
         is_live_copy: Whether the drive is a file copy of a running store of one drive.
         rollback: Why the index lacks acknowledged commits, or "".
         journal_error: Why the first or last entry of its journal could not be read, if that was so.
@@ -86,6 +90,7 @@ class PreparedIndex:
     is_current: bool = False
     rebuilt_because: str = ""
     is_damage: bool = False
+    is_copied: bool = False
     is_live_copy: bool = False
     rollback: str = ""
     journal_error: DiskErrorKind | None = None
@@ -125,6 +130,7 @@ class IndexOpening:
             FeatureLevelError, IndexVersionError: A later version has used the drive.
             OSError, apsw.Error: The disk fails, or is full.
         """
+        written_ms = _find_last_write(self._place)
         is_copied = not was_open and is_index_copied(self._root, self._place)
         end, journal_error = self._find_end()
         if (
@@ -137,7 +143,17 @@ class IndexOpening:
             self._refuse_empty_index()
             self._refuse_torn_copy(is_copied=is_copied)
             is_disk_at_fault = is_alone and not is_copied
-            return PreparedIndex(journal_error=journal_error if is_disk_at_fault else None)
+            is_mixed = (
+                is_copied
+                and not is_alone
+                and written_ms > 0
+                and self._has_earlier_shards(written_ms)
+            )
+            return PreparedIndex(
+                is_copied=is_copied,
+                rollback=_EARLIER_SHARDS if is_mixed else "",
+                journal_error=journal_error if is_disk_at_fault else None,
+            )
         index = self._inspect(is_copied=is_copied, was_open=was_open)
         is_journal_copied = (
             index.exists and not was_open and is_backdated(self._root / JOURNAL_FILE)
@@ -376,6 +392,14 @@ class IndexOpening:
             if classify_error(error) is not ErrorClass.BROKEN:
                 raise
             return False
+
+
+def _find_last_write(place: Path) -> int:
+    """Returns the time in ms at which the index in `place` or its log was last written, or 0 if both are missing."""
+    paths = place / INDEX_FILE, place / f"{INDEX_FILE}-wal"
+    return max(
+        (int(path.stat().st_mtime * 1000) for path in paths if _has_content(path)), default=0
+    )
 
 
 def _has_content(path: Path) -> bool:
