@@ -5,9 +5,8 @@ after an interruption the node sees either the old list or the new one with a fu
 block.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
-from types import MappingProxyType
 
 from msgspec.structs import replace
 
@@ -24,12 +23,11 @@ from cluster.engine.local.format import (
     FoundDirectory,
     NodeDrive,
     inspect_directory,
-    store_fault,
     write_format,
 )
 from cluster.engine.local.index_damage.former_indexes import retire_index
-from cluster.engine.local.notes import WATERMARKS_NOTE
 from cluster.engine.local.opened_mark import mark_opened
+from cluster.standing.drive_notes import forget_watermarks
 from cluster.state.directory import find_volume
 from cluster.state.durable_files import create_directory
 from cluster.state.locations import DriveLocation, only_directories
@@ -92,13 +90,13 @@ def format_added_drive(
     drive: DriveId,
     others: Sequence[DriveLocation],
     files: FileOps,
-    damaged: Mapping[DriveId, str] = MappingProxyType({}),
+    damaged: Collection[DriveId] = (),
 ) -> Plan:
     """Formats a directory as a new drive, and returns the node's plan with that drive as the last slot.
 
-    `others` are the directories of the node's open drives, which receive the new list. `damaged` maps the drives that
-    are being replaced to their faults. If the directory holds one of them, the new drive keeps its shard files and
-    starts with an empty index.
+    `others` are the directories of the node's open drives, which receive the new list. If the directory holds one
+    of the `damaged` drives, which are being replaced, the new drive keeps its shard files and starts with an empty
+    index.
 
     Raises:
         ConfigError: The directory is unsuitable, or the format or the list could not be written.
@@ -126,7 +124,7 @@ def format_added_drive(
     )
     try:
         if former is not None:
-            _drop_index(path, former, damaged[former], files)
+            _drop_index(path, former, files)
         create_directory(path, sync=files.sync_directory)
         write_format(path, form, files)
     except OSError as error:
@@ -135,18 +133,16 @@ def format_added_drive(
     return changed
 
 
-def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> None:
+def _drop_index(path: Path, former: DriveId, files: FileOps) -> None:
     """Takes away the index of a drive that is permanently retired. Raises ConfigError or OSError.
 
-    The drive is first marked as faulty in its own directory. Otherwise a crash could let it reopen with an empty index
+    The drive is first marked as opened. Otherwise a crash could let it reopen with an empty index
     and vote as if it had made no promises.
     """
     lock = DriveLock(path)  # fails if the drive is still open
     try:
-        if not store_fault([path], former, reason, files):
-            raise ConfigError(f"{path} cannot be written: its disk is broken, or hangs")
         mark_opened(path, former)  # a damaged file would count for the new drive, too
-        files.unlink(path / WATERMARKS_NOTE)  # the new drive is no witness of the old one's time
+        forget_watermarks(path)  # the new drive is no witness of the old one's time
         retire_index(path, former, files)
     finally:
         lock.release()
@@ -172,7 +168,6 @@ def _require_stored(plan: Plan, others: Sequence[DriveLocation], files: FileOps)
 
 def store_list(plan: Plan, roots: Iterable[DriveLocation], files: FileOps) -> bool:
     """Writes the drive list to the drives that have an older revision. Returns whether any drive now has it."""
-    members = {member.drive: member for member in _members(plan)}
 
     def work(root: DriveLocation) -> bool:
         try:
@@ -180,13 +175,7 @@ def store_list(plan: Plan, roots: Iterable[DriveLocation], files: FileOps) -> bo
             if form is None:
                 return False
             if form.revision < plan.revision:
-                # This drive may be the only one that has recorded a fault, which must not get lost.
-                faults = {member.drive: member.faulty for member in form.members}
-                listed = tuple(
-                    replace(member, faulty=member.faulty or faults.get(drive, ""))
-                    for drive, member in members.items()
-                )
-                changed = replace(form, members=listed, revision=plan.revision)
+                changed = replace(form, members=_members(plan), revision=plan.revision)
                 write_format(root, changed, files)
         except OSError:
             return False  # this drive is failing, but another may store the list

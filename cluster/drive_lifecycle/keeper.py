@@ -1,21 +1,27 @@
-"""Supervises one drive: opens it, and reopens it after a fault has cleared.
+"""Supervises one drive: opens it, has it judged, and reopens it after a fault has cleared.
 
-A drive may return after any length of time, provided that it still has every commit that it acknowledged. Its votes
-then remain valid, and the other drives know what it has missed. DriveDirectory checks this on every open, and ADR 18
-gives the safety argument. When a drive is reopened depends on its fault:
+A drive may return after any length of time, provided that it is believed (cluster.standing). Its votes then remain
+valid, and the other drives know what it has missed. ADR 18 gives the safety argument. Its keeper is in one phase:
+
+    phase         the drive                                  next phase
+    SERVING       is opened, and serves if it is believed    MOVING on request, QUARANTINED if it has ended or was
+                                                             rolled back, otherwise WAITING
+    MOVING        is closed while its index is copied        SERVING if it is found, otherwise WAITING
+    QUARANTINED   is open for a forced recovery only         SERVING if that takes it back, otherwise WAITING
+    WAITING       is closed, and is looked for               SERVING
+
+The end of WAITING depends on the fault:
 
     missing, wrong   when its directory is back
-    moving           when its index has been copied
     hung             when all its system calls have returned
-    I/O error        when its whole index has been read back from the disk and verified
+    I/O error        at once; its whole index is then read back from the disk and verified
     corruption       as after an I/O error, but less often, and only until its index is renewed
-    rollback         never; it is quarantined until it is replaced or a forced recovery readmits it
 
 An I/O error that stays in the index while the rest of the disk works counts as corruption. Until the drive returns, its
-shard files are served without the index, unless it hangs or its directory is not the right one (ADR 18).
+shard files are served without the index, unless it hangs or its directory is not the right one.
 """
 
-import errno
+import enum
 import math
 import threading
 from collections.abc import Callable
@@ -24,7 +30,6 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-import apsw
 import msgspec
 import trio
 from msgspec.structs import replace
@@ -37,50 +42,57 @@ from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
 from cluster.drive_lifecycle.flap_damping import FlapDamping
 from cluster.drive_lifecycle.index_move import IndexMoved, IndexNotMoved, recover_and_move
+from cluster.drive_lifecycle.opening_errors import (
+    OPENING_ERRORS,
+    explain_opening_error,
+    is_confined_to_index,
+)
 from cluster.drive_lifecycle.quarantine import QuarantinedDrive
 from cluster.drive_lifecycle.start_plan import Plan, Slot, find_drive
-from cluster.drive_lifecycle.witnesses import SeenCommits, read_seen_commits, write_seen_commits
 from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
-from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
-from cluster.engine.index.schema import IndexVersionError
-from cluster.engine.index.sqlite import INDEX_FILE
+from cluster.drives.drive import ANSWERING, CommitWatermark, DriveError, DriveState, DriveStatus
 from cluster.engine.local.drive import LocalDrive, open_local_drive
 from cluster.engine.local.error_counter import ErrorCounter
-from cluster.engine.local.external_index.location import IndexUnavailableError
 from cluster.engine.local.external_index.move import name_place
 from cluster.engine.local.file_system.block_devices import name_device
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.file_system.file_threads import FileThreads
-from cluster.engine.local.format import store_fault
 from cluster.engine.local.health import DriveTakenOut
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.lookup import find_drive_kind
-from cluster.engine.local.kinds.storage import NO_SPACE_FOR_DELETES, DriveOpening
-from cluster.engine.local.medium import can_read, can_write, has_bad_sector
+from cluster.engine.local.kinds.storage import DriveOpening
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.unindexed import UnindexedShards
 from cluster.engine.os_errors import (
     INDEX_DAMAGED,
-    ErrorClass,
     IndexFault,
     StorageFailure,
-    classify_error,
-    explain_index_error,
     is_write_error,
 )
+from cluster.engine.rows.layout_copy import read_layout
 from cluster.engine.running_calls import DiskFaultInjector
+from cluster.standing.drive_notes import adopt_testimony, write_testimony
+from cluster.standing.rule import Standing, Testimony, Verdict
+from cluster.standing.witnesses import Witnesses
 from cluster.state.locations import DriveLocation, DriveUrl
 
 _T = TypeVar("_T")
-_NO_ACCESS = frozenset({errno.EROFS, errno.EACCES, errno.EPERM})
-OPENING_ERRORS = (OSError, apsw.Error, IndexVersionError, DriveError)
 _INDEX_ATTEMPTS = 3  # openings that fail on a working disk before the index is given up
 _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
 # A corrupt index is verified again after this time, or after this multiple of the time that its last opening took.
 _RECHECK_SECONDS = 10.0
 _RECHECK_FACTOR = 10
 _LONGEST_RETRY_SECONDS = 60.0  # longest delay after a slow, failed verification
-_NOTE_SECONDS = 2.0  # a slower disk stores the watermarks of the other drives in the background
+_NOTE_SECONDS = 2.0  # a slower disk stores its note in the background
+
+
+class _Phase(enum.Enum):
+    """See the table above."""
+
+    SERVING = enum.auto()
+    MOVING = enum.auto()
+    QUARANTINED = enum.auto()
+    WAITING = enum.auto()
 
 
 class DriveNotOpened(msgspec.Struct, frozen=True):
@@ -115,6 +127,7 @@ class SlotOwner(Protocol):
     settings: DriveSettings
     files: FileOps
     marks: FaultMarks
+    witnesses: Witnesses
     search_seconds: float
     is_needed: Callable[[DriveId], bool]
 
@@ -126,20 +139,8 @@ class SlotOwner(Protocol):
         """Has the errors of the drives saved in the background."""
         ...
 
-    def compare_watermarks(self, drive: IndexedDrive) -> None:
-        """Makes a drive leave service if it lacks a commit that another drive of the node has seen."""
-        ...
-
-    def hear_witness(self, witness: DriveId) -> None:
-        """Makes the open drives leave service that lack a commit which this one has seen."""
-        ...
-
-    def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
-        """Returns the other drives, on which a rollback of this drive can be recorded."""
-        ...
-
-    async def forget_rollback(self, drive: DriveId) -> None:
-        """Clears the drive's rollback mark from the drive lists stored on the node's drives."""
+    def review(self) -> None:
+        """Judges the drives in service again, because a witness has been heard."""
         ...
 
 
@@ -155,10 +156,8 @@ class SlotKeeper:
         # Injected faults persist across reopens, as real ones do.
         self.injector = DiskFaultInjector()
         self.mark = owner.marks.get(self.drive_id)
-        if slot.state is DriveState.FAULTY:
-            self.mark = FaultMark(FaultKind.ROLLBACK, slot.reason)
-        self._acknowledged = owner.marks.acknowledged(self.drive_id)
-        self.seen: SeenCommits = {}  # the watermarks of the other drives that this one has stored
+        self.verdict = owner.witnesses.judge(self.drive_id)  # None while the drive is believed
+        self._acknowledged = owner.witnesses.acknowledged(self.drive_id)
         history = owner.marks.errors(self.drive_id)
         self.errors = ErrorCounter(self.drive_id, owner.runtime, history, owner.store_soon)
         self.errors.index_history = owner.marks.index_errors(self.drive_id)
@@ -176,7 +175,7 @@ class SlotKeeper:
         self._thread = trio.CapacityLimiter(1)  # a hung disk must not use up shared threads
         self._is_serving = False
         self._rebuilt_at = -math.inf
-        self._has_served = False  # then `acknowledged` is exact
+        self._has_served = False  # then `_acknowledged` is exact
         self._index_failures = 0
         self._file_threads = FileThreads(self.injector)
         # Where the last search has found the drive, unless this process must not use it.
@@ -204,55 +203,79 @@ class SlotKeeper:
 
     @property
     def fault(self) -> FaultKind | None:
-        """The drive's fault, or None if it is in service or merely missing."""
+        """The fault of the drive's disk or index, or None if it has none or is merely missing."""
         return self.mark.kind if self.mark is not None else None
-
-    @property
-    def acknowledged(self) -> int:
-        """The commit number that the drive had reached when it last left service, or before the node started."""
-        return self._acknowledged
 
     async def run(self) -> None:
         """Supervises the drive until cancelled. It can raise ConfigError, but only before `known` is set."""
+        steps = {
+            _Phase.SERVING: self._attempt,
+            _Phase.MOVING: self._move_index,
+            _Phase.QUARANTINED: self._quarantine,
+            _Phase.WAITING: self._wait_for_next_attempt,
+        }
+        phase = self._serve_if_found()
         try:
             while True:
-                is_present = self._slot.state is DriveState.ACTIVE
-                if is_present and self.fault is not FaultKind.ROLLBACK:
-                    await self._attempt()
-                if self._move is not None:
-                    await self._move_index(*self._move)
-                    continue
-                self.show()
-                if self.fault is FaultKind.ROLLBACK:
-                    await self._wait_until_taken_back()
-                else:
-                    self._announce_not_opened()
-                    await self._wait_for_next_attempt()
+                phase = await steps[phase]()
         finally:
             self.injector.set(0.0)
+
+    def _serve_if_found(self) -> _Phase:
+        return _Phase.SERVING if self._slot.state is DriveState.ACTIVE else _Phase.WAITING
 
     async def readmit(self) -> None:
         """Resets the flap penalty, tries to open the drive now, and waits for the result without a timeout."""
         self._damping.reset()
         self._hold_seconds = 0.0
-        if not self._is_serving and self.fault is not FaultKind.ROLLBACK:
+        if not self._is_serving and self.verdict is None:
             self._attempt_requested.set()
             await self._attempt_ended.wait()
 
-    async def store_seen(self, drive: LocalDrive, seen: SeenCommits) -> None:
-        """Stores the watermarks of other drives on this one, which is in service. The next call repeats a failure."""
+    async def store_note(self) -> None:
+        """Brings the drive's note up to date. The next call repeats a failure."""
+        witnesses = self._owner.witnesses
+        testimony = witnesses.write_for(self.drive_id)
+        if self._found_at is None or testimony == witnesses.on_drives.get(self.drive_id):
+            return
+        with trio.move_on_after(_NOTE_SECONDS):
+            write = partial(write_testimony, self._found_at, self.drive_id, testimony)
+            if await self._offload(write):
+                witnesses.hear(self.drive_id, testimony)
 
-        def write() -> bool:
-            # The file must not land on a bare mount point, or on another disk that is mounted there now.
-            is_in_place = drive.directory.guard.check() is None
-            if is_in_place:
-                write_seen_commits(drive.directory.root, seen)
-            return is_in_place
+    def review(self, drive: IndexedDrive) -> None:
+        """Makes the open drive leave service if it is not believed."""
+        verdict = self._judge(drive)
+        if verdict is None or drive.state not in ANSWERING:
+            return
+        if verdict.lacked is not None:
+            drive.check_rollback(verdict.lacked)
+        elif verdict.standing is not Standing.ROLLED_BACK:
+            drive.health.take_out(DriveState.FAULTY, verdict.explain())
 
-        if seen != self.seen:
-            with trio.move_on_after(_NOTE_SECONDS), suppress(OSError):
-                if await self._offload(write):
-                    self.seen = seen
+    def _judge(self, drive: IndexedDrive) -> Verdict | None:
+        """Returns the verdict on the open drive. Its index remembers a rollback that was found in that very copy."""
+        witnesses = self._owner.witnesses
+        if lost := drive.storage.rollback:
+            rolled_back = Verdict(Standing.ROLLED_BACK, lost, is_renewable=True)
+            return witnesses.judge(self.drive_id) or rolled_back
+        return witnesses.judge(self.drive_id, drive.incarnations.find_rollback)
+
+    def _hear_index(self, drive: IndexedDrive) -> None:
+        """Gives the witnesses what the index of the drive shows, which has just been opened."""
+        witnesses = self._owner.witnesses
+        if isinstance(drive, LocalDrive) and drive.directory.restored_ms and self._is_alone:
+            # The state directory of a live copy may be ahead of its journal.
+            witnesses.set_watermark(self.drive_id, CommitWatermark(0, drive.storage.durable))
+        if layout := read_layout(drive.layout.data):
+            witnesses.hear_layout(self.drive_id, layout)
+            self._owner.review()
+
+    @property
+    def _is_alone(self) -> bool:
+        """Whether a journal that was restored with the drive may be used. See DriveDirectory."""
+        owner = self._owner
+        return self._has_served or (len(owner.plan.slots) == 1 and not owner.witnesses.peers)
 
     def move_index(self, drive: LocalDrive, directory: Path | None) -> None:
         """Begins to move the index of this drive, which must be in service, into a directory or back to the drive."""
@@ -262,8 +285,10 @@ class SlotKeeper:
         self._move = root, target
         drive.health.leave_for_move()
 
-    async def _move_index(self, root: Path, target: Path) -> None:
-        """Moves the index of the closed drive at `root` to `target`, and looks for the drive so that it reopens."""
+    async def _move_index(self) -> _Phase:
+        """Moves the index of the closed drive, and looks for the drive so that it reopens."""
+        assert self._move is not None
+        root, target = self._move
         self._move = None
         progress = threading.Event()
         async with trio.open_nursery() as nursery:
@@ -271,6 +296,7 @@ class SlotKeeper:
             await self._copy_index(root, target, progress.set)
             nursery.cancel_scope.cancel()
         self._slot = await self._find(self._slot)
+        return self._serve_if_found()
 
     async def _watch_move(self, target: Path, progress: threading.Event) -> None:
         """Shows the drive as hung while its move stands still. As a moving one, it would never be rebuilt."""
@@ -291,8 +317,8 @@ class SlotKeeper:
         """Runs the move in a thread, and emits its outcome. A drive that has failed while closing is not moved."""
         owner = self._owner
         try:
-            if self.mark is not None:
-                raise DriveError(self.mark.reason)
+            if problem := self.verdict or self.mark:
+                raise DriveError(problem.reason)
             await self._offload(
                 partial(
                     recover_and_move,
@@ -335,7 +361,10 @@ class SlotKeeper:
         mark = self.mark
         state = slot.state
         reason = slot.reason
-        if mark is not None:
+        if self.verdict is not None:
+            state = DriveState.FAULTY
+            reason = self.verdict.explain()
+        elif mark is not None:
             is_hang = mark.kind is FaultKind.HANG
             # After a hang, any newer reason replaces the mark's.
             if not is_hang or reason == mark.reason:
@@ -359,7 +388,7 @@ class SlotKeeper:
 
     # -- in service
 
-    async def _attempt(self) -> None:
+    async def _attempt(self) -> _Phase:
         """Opens the drive, and runs it until it has left service and is closed.
 
         An unexpected error propagates while the node is starting. Later it only keeps this drive out of service.
@@ -377,21 +406,31 @@ class SlotKeeper:
                 self._emit(TaskFailed(task=f"the drive {self._slot.path}", error=error))
                 reason = f"internal error: {error!r}"
                 self._slot = replace(self._slot, state=DriveState.MISSING, reason=reason)
+        if self._move is not None:
+            return _Phase.MOVING
+        return _Phase.QUARANTINED if _allows_recovery(self.verdict) else _Phase.WAITING
 
     async def _serve(self) -> None:
         """Does the work of `_attempt`. Raises ConfigError if the drive is locked, or too new for this version."""
-        if not isinstance(self._slot.path, DriveUrl):
-            self.errors.device = await self._offload(partial(name_device, self._slot.path))
-            self.seen = await self._offload(partial(read_seen_commits, self._slot.path))
-            self._owner.hear_witness(self.drive_id)
+        owner = self._owner
+        path = self._slot.path
+        if not isinstance(path, DriveUrl):
+            self.errors.device = await self._offload(partial(name_device, path))
+        testimony = await self._offload(partial(adopt_testimony, path, self.drive_id))
+        owner.witnesses.hear(self.drive_id, testimony)
+        owner.review()
+        self.verdict = owner.witnesses.judge(self.drive_id)
+        if self.verdict is not None:
+            self._slot = replace(self._slot, state=DriveState.FAULTY)
+            return
         begun = trio.current_time()
         drive = None
         self._retry_seconds = 0.0
         try:
             async with self._open(self._slot) as drive:
                 self.index_away_since = None
-                if drive.state in ANSWERING:
-                    self._owner.compare_watermarks(drive)
+                self._hear_index(drive)
+                self.review(drive)
                 if drive.state in ANSWERING and not drive.storage.rollback:
                     await self._enter_service(drive)
                 await drive.health.out_of_service.wait()
@@ -419,7 +458,7 @@ class SlotKeeper:
     ) -> AbstractAsyncContextManager[IndexedDrive]:
         """Returns the context in which the drive is open, whichever kind it is.
 
-        With `quarantine`, it is opened although it was rolled back, and its index is not verified.
+        With `quarantine`, it is opened although it is not believed, and its index is not verified.
         """
         owner = self._owner
         member = slot.member
@@ -437,7 +476,6 @@ class SlotKeeper:
             )
             return find_drive_kind(slot.path).open_drive(slot.path, opening)
         needs_index_check = self.mark is not None and self.mark.needs_index_check
-        is_only_drive = len(owner.plan.slots) == 1 and not owner.settings.had_peers
         return open_local_drive(
             slot.path,
             owner.plan.origin,
@@ -447,10 +485,10 @@ class SlotKeeper:
             files=owner.files,
             injector=self.injector,
             acknowledged=acknowledged,
-            unjournaled=owner.marks.unjournaled(self.drive_id),
+            unjournaled=owner.witnesses.unjournaled(self.drive_id),
             knows_last_commit=self._has_served and not quarantine,
             check_index=needs_index_check and not quarantine,
-            is_alone=self._has_served or is_only_drive,
+            is_alone=self._is_alone,
             quarantine=quarantine,
             errors=self.errors,
         )
@@ -463,12 +501,14 @@ class SlotKeeper:
         self._has_served = True
         self._index_failures = 0
         self._acknowledged = drive.storage.durable  # that of a restored copy may have been higher
+        if self._owner.witnesses.is_recording:
+            drive.incarnations.record()
         self._owner.publish(drive)
         if self.known.is_set():
             self._emit(DriveReturned(drive.drive_id, str(drive.root)))
         self.known.set()
         self._end_attempt()
-        await self._owner.marks.put(self.drive_id, None, self._emit)
+        await self._owner.marks.put(self.drive_id, None)
 
     async def _leave_service(self, drive: IndexedDrive) -> None:
         """Replaces a drive that has left service by a placeholder, and records its fault, if it has one.
@@ -476,14 +516,25 @@ class SlotKeeper:
         A hang or an I/O error adds to the flap penalty. A corrupt index is rebuilt at once if the drive has a current
         journal.
         """
+        witnesses = self._owner.witnesses
+        self.verdict = self._judge(drive)
+        if self._is_serving and witnesses.is_recording and self.verdict is None:
+            witnesses.set_watermark(self.drive_id, drive.incarnations.report())
         self._is_serving = False
         self._acknowledged = drive.watermark.durable
         self._attempt_requested = trio.Event()
         self._slot = replace(self._slot, state=drive.state, reason=drive.reason)
-        if drive.storage.rollback:
+        if self.verdict is not None:
             # This invalidates all cached records, which may have come from this drive.
             self._owner.settings.on_write(RowKey(SYSTEM_BUCKET))
-            await self._set_mark(FaultKind.ROLLBACK, drive.storage.rollback)
+            if drive.lacked is not None:  # a peer may be the only witness
+                witnesses.learn(Testimony({self.drive_id: drive.lacked}))
+            # The next directory with this id may be the real drive, and not this copy.
+            self._acknowledged = witnesses.acknowledged(self.drive_id)
+            self._has_served = False
+            self.mark = None
+            self.show()
+            await self._owner.marks.put(self.drive_id, None)
         elif drive.state in {DriveState.HUNG, DriveState.FAULTY}:
             is_hung = drive.state is DriveState.HUNG
             kind = FaultKind.HANG if is_hung else classify_failure(drive.health.index_fault)
@@ -494,6 +545,8 @@ class SlotKeeper:
             await self._set_mark(kind, drive.reason)
         else:
             self.show()
+        if witnesses.is_recording:
+            await witnesses.store()
 
     def _rebuild_soon(self) -> None:
         """Has the drive opened again at once, which rebuilds its index, unless that has just been done."""
@@ -531,87 +584,64 @@ class SlotKeeper:
 
     async def _count_io_error(self, error: Exception) -> bool:
         """Counts an I/O error of an opening, and returns whether the index is now to be regarded as corrupt."""
-        if not await self._offload(partial(self._is_confined_to_index, error)):
+        examine = partial(is_confined_to_index, self._slot.path, error, self._owner.files)
+        if not await self._offload(examine):
             self._index_failures = 0
             return False
         self._index_failures += 1
         return self.fault is FaultKind.CORRUPTION or self._index_failures >= _INDEX_ATTEMPTS
 
-    def _is_confined_to_index(self, error: Exception) -> bool:
-        """Returns whether an opening has failed in the index, on a disk that reads and writes other files. Blocking."""
-        root = self._slot.path
-        files = self._owner.files
-        if isinstance(root, DriveUrl) or not can_read(root, files):
-            return False
-        with suppress(OSError):
-            if isinstance(error, apsw.IOError) or has_bad_sector(root / INDEX_FILE, files):
-                return can_write(root, files)
-        return False
-
     async def _set_mark(self, kind: FaultKind, reason: str) -> None:
         """Records the drive's fault, publishes it, and stores it in the state directory."""
-        self.mark = FaultMark(kind, reason, self._acknowledged)
+        self.mark = FaultMark(kind, reason)
         self._slot = replace(self._slot, reason=reason)
         self.show()
-        # A rollback is recorded on the drives instead. See `_store_rollback`.
-        stored = None if kind is FaultKind.ROLLBACK else self.mark
-        await self._owner.marks.put(self.drive_id, stored, self._emit)
+        await self._owner.marks.put(self.drive_id, self.mark)
 
-    # -- rolled back
+    # -- not believed
 
-    async def _wait_until_taken_back(self) -> None:
-        """Keeps the drive in quarantine whenever it can be opened, until a forced recovery readmits it."""
+    async def _quarantine(self) -> _Phase:
+        """Exposes the drive to a forced recovery, until that takes it back, its disk goes, or its verdict changes."""
+        self.show()
+        slot = await self._find(self._slot)
+        with suppress(*OPENING_ERRORS, ConfigError):  # the drive just stays out of service
+            if slot.state is DriveState.ACTIVE and await self._expose(slot):
+                self._slot = slot
+                self._acknowledged = 0
+                return _Phase.SERVING
+        return _Phase.WAITING
+
+    async def _expose(self, slot: Slot) -> bool:
+        """Does the work of `_quarantine`, and returns whether the drive has been taken back."""
         owner = self._owner
-        cleared = replace(self._slot.member, faulty="")
-        if not owner.marks.is_given_up(self.drive_id):
-            await self._store_rollback()
-        while True:
-            slot = await self._find(replace(self._slot, member=cleared))
-            with suppress(*OPENING_ERRORS, ConfigError):  # the drive just stays out of service
-                if slot.state is DriveState.ACTIVE and await self._quarantine(slot):
-                    break
-            self.show()
-            self._announce_not_opened()
-            await trio.sleep(owner.search_seconds)
-        self._slot = slot
-        self.mark = None
-        self._acknowledged = 0
-
-    async def _quarantine(self, slot: Slot) -> bool:
-        """Exposes the drive to forced recovery. Returns True once it is readmitted, or False if its disk fails."""
-        owner = self._owner
+        is_taken_back = False
         async with self._open(slot, quarantine=True) as drive:
+            self._hear_index(drive)
             owner.publish(QuarantinedDrive(drive, await self.describe().status(), self.shards))
             self._announce_not_opened()
-            while drive.state in ANSWERING and not drive.is_readmitted:
+            while drive.state in ANSWERING:
+                if self.verdict and self.verdict.standing is Standing.ENDED:
+                    await self.store_note()
                 await trio.sleep(owner.search_seconds)
+                has_ended = owner.witnesses.judge(self.drive_id) is not None
+                is_taken_back = drive.is_readmitted and not has_ended
+                self.verdict = self._judge(drive)
+                if is_taken_back or not _allows_recovery(self.verdict):
+                    break
                 await drive.check_location()
-            is_readmitted = drive.is_readmitted
-            if is_readmitted:
-                await owner.forget_rollback(self.drive_id)
+            if is_taken_back:
+                await self.store_note()
             self.show()
         await drive.wait_closed()
-        return is_readmitted
-
-    async def _store_rollback(self) -> None:
-        """Records the rollback on the other drives, in case this drive also loses its own record of it."""
-        owner = self._owner
-        assert self.mark is not None
-        while not self._slot.member.faulty:
-            roots = [drive.root for drive in owner.find_witnesses(self.drive_id)]
-            if not roots:
-                return
-            note = partial(store_fault, roots, self.drive_id, self.mark.reason, owner.files)
-            with trio.CancelScope(shield=True):  # the mark must survive a shutdown
-                if await self._offload(note):
-                    return
-            await trio.sleep(owner.search_seconds)
+        return is_taken_back
 
     # -- out of service
 
-    async def _wait_for_next_attempt(self) -> None:
+    async def _wait_for_next_attempt(self) -> _Phase:
         """Waits until the drive may be reopened and its directory is present."""
         owner = self._owner
+        self.show()
+        self._announce_not_opened()
         if self.fault is FaultKind.CORRUPTION and self._found_at is not None:
             # Verifying an index is expensive, and corruption rarely passes.
             with trio.move_on_after(max(_RECHECK_SECONDS, _RECHECK_FACTOR * self._opening_seconds)):
@@ -624,8 +654,10 @@ class SlotKeeper:
             self._retry_seconds = 0.0
             self._slot = await self._find(self._slot)
             if self._slot.state is not DriveState.ACTIVE:
+                self.verdict = owner.witnesses.judge(self.drive_id)
                 self.show()
                 self._end_attempt()
+        return _Phase.SERVING
 
     async def _find(self, slot: Slot) -> Slot:
         """Searches the node's directories for the drive, and returns its slot, which is ACTIVE if it was found."""
@@ -676,31 +708,6 @@ def describe_absent(slot: Slot, shards: UnindexedShards | None = None) -> Absent
     return AbsentDrive(status, shards)
 
 
-def explain_opening_error(
-    location: DriveLocation, error: Exception
-) -> tuple[DriveState, StorageFailure]:
-    """Returns the state of a drive that has failed to open, and the reason.
-
-    The drive is FAULTY unless freeing space, mounting, fixing permissions or retrying could help.
-    """
-    if isinstance(error, IndexUnavailableError):
-        advice = (
-            "If the index is lost and other drives work, `storectl drive replace` makes a new one and keeps the shard "
-            "files"
-        )
-        return DriveState.WRONG, StorageFailure(f"{error}. {advice}", IndexFault.UNAVAILABLE)
-    if isinstance(error, apsw.Error):
-        failure = explain_index_error(error, "opened")
-    else:
-        failure = StorageFailure(f"{location} cannot be opened: {error}")
-    if isinstance(error, IndexVersionError):
-        return DriveState.WRONG, failure
-    if classify_error(error) is ErrorClass.FULL:
-        return DriveState.EXHAUSTED, StorageFailure(f"{NO_SPACE_FOR_DELETES}: {failure.reason}")
-    code = error.errno if isinstance(error, OSError) else None
-    if code in _NO_ACCESS or isinstance(error, apsw.ReadOnlyError | apsw.CantOpenError):
-        reason = f"{failure.reason}: give storectl read and write access to it"
-        return DriveState.WRONG, replace(failure, reason=reason)
-    if classify_error(error) is ErrorClass.TRANSIENT:
-        return DriveState.MISSING, failure
-    return DriveState.FAULTY, failure
+def _allows_recovery(verdict: Verdict | None) -> bool:
+    """Returns whether a verdict puts a drive into quarantine. A forced recovery must not mix the rows of rivals."""
+    return verdict is not None and not verdict.is_rival

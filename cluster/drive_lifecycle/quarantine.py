@@ -1,6 +1,6 @@
-"""Makes a rolled-back drive accessible to forced recovery (ADR 21).
+"""Makes a drive that has ended or was rolled back accessible to forced recovery (ADR 21).
 
-Such a drive has lost votes, so it is FAULTY. It stays open nevertheless, because its node may have no other copy of the
+Such a drive lacks votes, so it is FAULTY. It stays open nevertheless, because its node may have no other copy of the
 layout, the operator needs to see what it still holds, and the forced layout that readmits it must be stored on it.
 """
 
@@ -24,6 +24,7 @@ class QuarantinedDrive(AbsentDrive):
         super().__init__(replace(status, is_quarantined=True), shards)
         self._drive = drive
         self.layout = drive.layout
+        drive.layout.is_believed = False
         self.fenced = drive.fenced
         self.instance = drive.instance
 

@@ -6,6 +6,7 @@ have done in the meantime.
 
 from collections.abc import Collection, Sequence
 from pathlib import Path
+from random import SystemRandom
 from typing import Literal, TypeAlias
 
 import msgspec
@@ -14,14 +15,8 @@ import trio
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
-from cluster.drive_lifecycle.fault_marks import (
-    GIVEN_UP,
-    FaultKind,
-    FaultMark,
-    FaultMarks,
-    classify_failure,
-)
-from cluster.drive_lifecycle.keeper import OPENING_ERRORS, explain_opening_error
+from cluster.drive_lifecycle.fault_marks import FaultMark, FaultMarks, classify_failure
+from cluster.drive_lifecycle.opening_errors import OPENING_ERRORS, explain_opening_error
 from cluster.drive_lifecycle.recorded_paths import is_beside_original
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.start_plan import (
@@ -37,6 +32,9 @@ from cluster.engine.local.directory_lock import DriveLock
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import FoundDirectory
+from cluster.standing.drive_notes import read_testimony
+from cluster.standing.rule import Standing, Verdict
+from cluster.standing.witnesses import Witnesses
 from cluster.state.directory import StateDirectory
 from cluster.state.locations import DriveLocation, DriveUrl, only_directories
 
@@ -107,18 +105,24 @@ async def readmit_stopped(
     slots = [slot for slot in plan.slots if slot.member.drive in chosen]
     present = only_directories(slot.path for slot in slots if slot.state is DriveState.ACTIVE)
     answering = call_for_directories(_probe, present)
-    marks = FaultMarks(state.path)
+    marks = FaultMarks(state.path, emit)
+    witnesses = Witnesses(state.path, emit, SystemRandom())
+    found = {
+        directory.path: directory.format.drive for directory in directories if directory.format
+    }
+    for path, testimony in call_for_directories(read_testimony, found).items():
+        witnesses.hear(found[path], testimony)
+    await witnesses.store()  # the next write of the marks drops what version 2.0 has kept there
     results = []
     for slot in slots:
         drive = slot.member.drive
         before = marks.get(drive)
-        problem = (
-            GIVEN_UP.explain() if marks.is_given_up(drive) else _find_obstacle(slot, answering)
-        )
+        verdict = witnesses.judge(drive)
+        problem = verdict.explain() if verdict else _find_obstacle(slot, answering)
         if problem is None:
             is_alone = len(plan.slots) == 1
-            mark, problem = _verify(slot, before, marks.acknowledged(drive), is_alone=is_alone)
-            await marks.put(drive, mark, emit)
+            mark, problem = _verify(slot, before, witnesses.acknowledged(drive), is_alone=is_alone)
+            await marks.put(drive, mark)
         outcome: Outcome = "healthy" if before is None else "readmitted"
         if problem:
             outcome = "refused"
@@ -141,8 +145,6 @@ def _find_obstacle(slot: Slot, answering: Collection[Path]) -> str | None:
     """Returns why a drive cannot be verified now, or None if it can."""
     if isinstance(slot.path, DriveUrl):
         return _NOT_OFFLINE
-    if slot.state is DriveState.FAULTY:
-        return FaultMark(FaultKind.ROLLBACK, slot.reason).explain()
     if slot.state is not DriveState.ACTIVE:
         return slot.reason
     if slot.path not in answering:
@@ -184,11 +186,10 @@ def _verify(
         state, failure = explain_opening_error(slot.path, error)
         if state is not DriveState.FAULTY:
             return mark, failure.reason
-        mark = FaultMark(classify_failure(failure.index_fault), failure.reason, acknowledged)
+        mark = FaultMark(classify_failure(failure.index_fault), failure.reason)
         return mark, mark.explain()
     directory.close()
     directory.release()
     if directory.rollback:
-        # The drives themselves record a rollback, so the state directory gets no mark for it.
-        return None, FaultMark(FaultKind.ROLLBACK, directory.rollback).explain()
+        return None, Verdict(Standing.ROLLED_BACK, directory.rollback).explain()
     return None, ""

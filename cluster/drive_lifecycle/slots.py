@@ -4,7 +4,7 @@ Slots can be added and removed while the node runs. While a drive is unusable, a
 slot's SlotKeeper decides when to reopen it.
 """
 
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -20,19 +20,20 @@ from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.drive_list import drop_from_list, format_added_drive
-from cluster.drive_lifecycle.fault_marks import GIVEN_UP, FaultKind, FaultMarks
+from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMarks
 from cluster.drive_lifecycle.keeper import DriveNotOpened, SlotKeeper, describe_absent
 from cluster.drive_lifecycle.start_plan import Plan, Slot
-from cluster.drive_lifecycle.witnesses import WATERMARK_SECONDS, heed_witness
 from cluster.drives.disk_errors import ErrorHistory
-from cluster.drives.drive import DriveState
-from cluster.engine.local.drive import LocalDrive
+from cluster.drives.drive import ANSWERING, DriveState
+from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.file_system.file_ops import FileOps
-from cluster.engine.local.format import store_fault
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.settings import DriveSettings
-from cluster.engine.os_errors import INDEX_UNAVAILABLE
 from cluster.engine.running_calls import InjectedDiskFault, inject_disk_fault
+from cluster.layout.document import Layout
+from cluster.standing.drive_notes import read_testimony, write_testimony
+from cluster.standing.rule import NO_TESTIMONY, Cause, Testimony
+from cluster.standing.witnesses import WATERMARK_SECONDS, Witnesses
 from cluster.state.locations import DriveLocation, only_directories
 
 _T = TypeVar("_T")
@@ -60,6 +61,7 @@ class DriveSlots:
         settings: DriveSettings,
         files: FileOps,
         marks: FaultMarks,
+        witnesses: Witnesses,
         search_seconds: float,
     ) -> None:
         self.plan = plan
@@ -68,6 +70,7 @@ class DriveSlots:
         self.settings = settings
         self.files = files
         self.marks = marks
+        self.witnesses = witnesses
         self.search_seconds = search_seconds
         # Whether a partition of the drive cannot do without it, which overrides flap damping.
         self.is_needed: Callable[[DriveId], bool] = lambda _: False
@@ -75,7 +78,6 @@ class DriveSlots:
         self.keepers: dict[DriveId, SlotKeeper] = {}
         self._running: dict[DriveId, _RunningSlot] = {}
         self._changed = trio.Event()
-        self._has_started = False  # see `note_start`
         self._list_lock = trio.Lock()  # serializes changes to the drive list
 
     @property
@@ -101,59 +103,108 @@ class DriveSlots:
         """Waits until a drive enters or leaves service, or the reason for its absence changes."""
         await self._changed.wait()
 
-    async def note_start(self) -> None:
-        """Lets the drives store each other's watermarks from now on, because the node has finished its start.
+    @property
+    def state_problem(self) -> str:
+        """Why the last write to the state directory has failed, or an empty string."""
+        return self.witnesses.file.problem or self.marks.file.problem
 
-        A watermark makes its drive record the present incarnation, which a start that is refused must not do.
-        """
-        self._has_started = True
+    async def note_start(self) -> None:
+        """Lets the watermarks advance from now on, because the node has finished its start."""
+        self.witnesses.is_recording = True
         await self.store_watermarks()
 
     async def store_watermarks(self) -> None:
-        """Saves each drive's errors, and its last commit so that the next start detects a rollback."""
+        """Brings all witnesses of the node up to date, and saves each drive's errors."""
+        witnesses = self.witnesses
+        believed = self._list_believed()
+        witnesses.believe([drive.drive_id for drive in believed])
+        if witnesses.is_recording:
+            for drive in believed:
+                witnesses.set_watermark(drive.drive_id, drive.incarnations.report())
+        errors = {drive: keeper.errors.history for drive, keeper in self.keepers.items()}
+        of_indexes = {drive: keeper.errors.index_history for drive, keeper in self.keepers.items()}
         async with trio.open_nursery() as nursery:
-            if self._has_started and len(self.keepers) > 1:
-                self._store_on_drives(nursery)
-            await self._store_in_state_directory()
+            for drive in believed:
+                nursery.start_soon(self.keepers[drive.drive_id].store_note)
+            await witnesses.store()
+            await self.marks.put_errors(errors, of_indexes)
 
-    def _store_on_drives(self, nursery: trio.Nursery) -> None:
-        """Has each open drive store the watermarks of the others. For absent ones, it keeps those that it has."""
-        trusted = self._list_trusted()
-        latest = {bytes(drive.drive_id): drive.incarnations.report() for drive in trusted}
-        for drive in trusted:
-            if isinstance(drive, LocalDrive):
-                keeper = self.keepers[drive.drive_id]
-                known = {**keeper.seen, **latest}
-                others = self.keepers.keys() - {drive.drive_id}
-                seen = {other: known[other] for other in known if other in others}
-                nursery.start_soon(keeper.store_seen, drive, seen)
-
-    def _list_trusted(self) -> list[IndexedDrive]:
-        """Returns the open drives, except those that are leaving service because they were rolled back."""
+    def _list_believed(self) -> list[IndexedDrive]:
+        """Returns the drives in service, except those that are leaving it."""
         return [
             drive
             for drive in self.drives
-            if isinstance(drive, IndexedDrive) and not drive.storage.rollback
+            if isinstance(drive, IndexedDrive)
+            and drive.state in ANSWERING
+            and not drive.storage.rollback
         ]
 
-    def compare_watermarks(self, drive: IndexedDrive) -> None:
-        """Makes a drive leave service if it lacks a commit that another drive of the node has seen."""
-        for witness, keeper in self.keepers.items():
-            heed_witness(drive, witness, keeper.seen)
+    def review(self) -> None:
+        """Makes the drives leave service that are no longer believed."""
+        for drive in self._list_believed():
+            self.keepers[drive.drive_id].review(drive)
 
-    def hear_witness(self, witness: DriveId) -> None:
-        """Makes the open drives leave service that lack a commit which this one has seen."""
-        for drive in self._list_trusted():
-            heed_witness(drive, witness, self.keepers[witness].seen)
+    async def follow(self, layout: Layout) -> None:
+        """Records the fates that the layout in force gives to the node's drives."""
+        before = self.witnesses.ledger
+        self.witnesses.follow(layout, self.keepers)
+        if self.witnesses.ledger != before:
+            self.review()
+            await self.store_watermarks()
 
-    async def _store_in_state_directory(self) -> None:
-        commits = {drive: keeper.acknowledged for drive, keeper in self.keepers.items()}
-        for drive in self.drives:
-            if isinstance(drive, IndexedDrive) and drive.drive_id in commits:
-                commits[drive.drive_id] = max(commits[drive.drive_id], drive.watermark.durable)
-        errors = {drive: keeper.errors.history for drive, keeper in self.keepers.items()}
-        of_indexes = {drive: keeper.errors.index_history for drive, keeper in self.keepers.items()}
-        await self.marks.put_counts(commits, errors, of_indexes, self.runtime.emit)
+    async def give_up(self) -> None:
+        """Ends all drives, because a forced recovery has excluded the node."""
+        for drive in self.keepers:
+            self.witnesses.set_fate(drive, Cause.GIVEN_UP)
+        self.review()
+        await self.store_watermarks()
+
+    async def hear_directories(self) -> None:
+        """Reads the notes of all drives that are present, including those that have left the node."""
+        present = {
+            slot.path: slot.member.drive
+            for slot in self.plan.slots
+            if slot.state is DriveState.ACTIVE
+        }
+        former = self.plan.former
+        read = partial(call_for_directories, read_testimony, [*present, *former])
+        for path, held in (await self._offload(read)).items():
+            if path in present:
+                self.witnesses.hear(present[path], held)
+            else:
+                self.witnesses.hear(former[path], Testimony(fates=held.fates))
+
+    def refuse_rivals(self) -> None:
+        """Raises ConfigError if two of the directories have ended each other."""
+        paths = {drive: keeper.location for drive, keeper in self.keepers.items()}
+        paths |= {drive: path for path, drive in self.plan.former.items()}
+        verdicts = {drive: self.witnesses.judge(drive) for drive in paths}
+        rivals = {
+            f"{drive.hex()[:8]} is {paths[drive]}": verdict
+            for drive, verdict in verdicts.items()
+            if verdict is not None and verdict.is_rival
+        }
+        for verdict in rivals.values():
+            raise ConfigError(
+                f"{verdict.explain()}. Drive {', drive '.join(rivals)}. `storectl salvage` copies the objects out "
+                "of the other side. Empty its directories before you mount them here again"
+            )
+
+    async def tell_ended(self, drives: Mapping[DriveLocation, DriveId]) -> None:
+        """Writes their endings to the directories of drives that have left, as far as these can be written."""
+        witnesses = self.witnesses
+        notes = {
+            path: witnesses.write_for(drive)
+            for path, drive in drives.items()
+            if witnesses.judge(drive)
+            and witnesses.write_for(drive) != witnesses.on_drives.get(drive)
+        }
+
+        def write(path: DriveLocation) -> bool:
+            return write_testimony(path, drives[path], notes[path])
+
+        if notes:
+            await self._offload(partial(call_for_directories, write, notes))
 
     def store_soon(self) -> None:
         """Has the watermarks and the errors of the drives saved within WATERMARK_SECONDS."""
@@ -197,54 +248,28 @@ class DriveSlots:
         """Returns the number of the drives that are directories, whether or not they are in service."""
         return len(only_directories({slot.path for slot in self.plan.slots}))
 
-    def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
-        """Returns the node's other open drives, on which a rollback of this drive can be recorded."""
-        return [
-            other
-            for other in self.drives
-            if isinstance(other, IndexedDrive) and other.drive_id != drive
-        ]
-
-    async def forget_rollback(self, drive: DriveId) -> None:
-        """Clears a drive's rollback mark from the drive lists on the open and quarantined drives, and in `plan`."""
-        async with self._list_lock:  # concurrent readmissions rewrite the same files
-            opened = {other.drive_id for other in self.drives if other.layout is not None}
-            roots = [
-                keeper.location for keeper in self.keepers.values() if keeper.drive_id in opened
-            ]
-            await self._offload(partial(store_fault, roots, drive, "", self.files))
-            slots = list(self.plan.slots)
-            for index, slot in enumerate(slots):
-                if slot.member.drive == drive:
-                    member = replace(slot.member, faulty="")
-                    slots[index] = replace(slot, member=member, state=DriveState.ACTIVE)
-            self.plan = replace(self.plan, slots=tuple(slots))
-
     def find_damaged(self) -> list[DriveId]:
         """Returns the drives that must be replaced because their index is corrupt, was rolled back, or stays away."""
-        final = {FaultKind.CORRUPTION, FaultKind.ROLLBACK}
         long_ago = trio.current_time() - self.settings.index_wait_seconds
         return [
             drive
             for drive, keeper in self.keepers.items()
-            if keeper.fault in final
+            if (
+                keeper.verdict.is_renewable
+                if keeper.verdict
+                else keeper.fault is FaultKind.CORRUPTION
+            )
             or (keeper.index_away_since is not None and keeper.index_away_since < long_ago)
         ]
 
-    def find_reusable(
-        self, drive: DriveId | None, given_up: Collection[DriveId]
-    ) -> dict[DriveId, str]:
-        """Returns {drive: fault} if the drive is faulty or `given_up`, so that its directory may be reused, else {}."""
-        if drive is None or drive not in self.keepers:
-            return {}
-        keeper = self.keepers[drive]
-        if keeper.mark is None and drive in given_up:
-            return {drive: "it was given up by a forced recovery"}
-        if keeper.index_away_since is not None:
-            return {drive: INDEX_UNAVAILABLE}
-        if keeper.mark is None or keeper.fault is FaultKind.HANG:
-            return {}
-        return {drive: keeper.mark.reason}
+    def is_reusable(self, drive: DriveId) -> bool:
+        """Returns whether the index of a drive is of no more use, so that its directory may become a new drive."""
+        keeper = self.keepers.get(drive)
+        if keeper is None:
+            return False
+        if keeper.verdict is not None:
+            return not keeper.verdict.is_rival
+        return keeper.index_away_since is not None or keeper.fault not in {None, FaultKind.HANG}
 
     def pretend(self, drive: DriveId, fault: InjectedDiskFault) -> None:
         """Injects a fault into a drive, whether or not it is in service."""
@@ -261,15 +286,14 @@ class DriveSlots:
         path: Path,
         drive_id: DriveId,
         replacing: DriveId | None = None,
-        given_up: Collection[DriveId] = (),
     ) -> None:
         """Formats a directory as a new drive and opens it. Raises ConfigError.
 
         The directory must be empty or hold the drive `replacing`, whose index is then deleted. That drive must be
-        faulty, or among those that a forced recovery has `given_up`.
+        reusable.
         """
         async with self._list_lock:
-            faulty = self.find_reusable(replacing, given_up)
+            faulty = [replacing] if replacing is not None and self.is_reusable(replacing) else []
             roots = self.find_open_roots(without=replacing if faulty else None)
             if path in roots:
                 raise ConfigError(f"{path} is a drive that is open")
@@ -299,7 +323,7 @@ class DriveSlots:
                 await self._changed.wait()
 
     async def remove(self, drive_id: DriveId) -> None:
-        """Closes a drive and removes it from the node, leaving its directory untouched. Raises ConfigError."""
+        """Closes a drive and ends it. Only the note in its directory changes. Raises ConfigError."""
         async with self._list_lock:
             if drive_id not in self.by_id:
                 return
@@ -308,12 +332,14 @@ class DriveSlots:
             with trio.CancelScope(shield=True):
                 self.plan = await self._offload(drop)
                 await self._stop(drive_id)
-            del self.keepers[drive_id]
-            self._set_drives(
-                {other_id: drive for other_id, drive in self.by_id.items() if other_id != drive_id}
-            )
-            if not self.marks.is_given_up(drive_id):  # such a disk may be mounted again
-                await self.marks.put(drive_id, None, self.runtime.emit)
+                location = self.keepers.pop(drive_id).location
+                self._set_drives(
+                    {other: drive for other, drive in self.by_id.items() if other != drive_id}
+                )
+                self.witnesses.set_fate(drive_id, Cause.LEFT)
+                await self.store_watermarks()
+                await self.tell_ended({location: drive_id})
+            await self.marks.put(drive_id, None)
 
     # -- one slot
 
@@ -368,18 +394,18 @@ async def open_slots(
     settings: DriveSettings,
     files: FileOps,
     state: Path,
-    given_up: Collection[DriveId] = (),
+    spare: Testimony = NO_TESTIMONY,
     search_seconds: float = _SEARCH_SECONDS,
     open_seconds: float = OPEN_SECONDS,
 ) -> AsyncIterator[DriveSlots]:
     """Opens the node's drives and supervises them for the duration of the block.
 
-    `state` is the state directory, which holds the fault marks. The drives in `given_up` get the mark GIVEN_UP. If
-    another process has locked a drive, this raises ConfigError inside an exception group.
+    `state` is the state directory, and `spare` is what the spare record holds. If another process has locked a drive,
+    or two drives are rivals, this raises ConfigError inside an exception group.
     """
-    marks = await runtime.offload(partial(FaultMarks, state))
-    for drive in given_up:
-        await marks.put(drive, GIVEN_UP, runtime.emit)
+    marks = await runtime.offload(partial(FaultMarks, state, runtime.emit))
+    witnesses = await runtime.offload(partial(Witnesses, state, runtime.emit, runtime.rng, spare))
+    await witnesses.store()  # before a write of the marks drops what version 2.0 has kept there
     async with trio.open_nursery() as nursery:
         slots = DriveSlots(
             plan,
@@ -388,8 +414,10 @@ async def open_slots(
             settings=settings,
             files=files,
             marks=marks,
+            witnesses=witnesses,
             search_seconds=search_seconds,
         )
+        await slots.hear_directories()
         starting = [(slot, slots.start(slot).known) for slot in plan.slots]
         with trio.move_on_after(open_seconds):
             for _, known in starting:
@@ -398,6 +426,8 @@ async def open_slots(
             if not known.is_set():
                 slots.start_without(slot)
                 known.set()
+        slots.refuse_rivals()
+        nursery.start_soon(slots.tell_ended, plan.former)
         nursery.start_soon(slots.keep_watermarks)
         yield slots
         await slots.store_watermarks()

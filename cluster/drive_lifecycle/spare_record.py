@@ -6,7 +6,7 @@ a store, and where its other drives are. It holds no secret. All functions block
 
 import hashlib
 import os
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,15 +14,16 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
-from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.recorded_paths import may_hold_node
 from cluster.drive_lifecycle.start_plan import inspect_directories
+from cluster.standing.conversion import convert_spare
+from cluster.standing.drive_notes import read_standing, write_standing
+from cluster.standing.rule import Testimony, merge
 from cluster.state.directory import NODE_FILE, NodeRecord, StateDirectory
 from cluster.state.durable_files import create_directory, write_private
 from cluster.state.locations import DriveLocation
 
 _PEER_LISTEN_FILE = "peer-listen"  # identifies a member whose paths are misspelt
-_GIVEN_UP_FILE = "given-up"  # the id of a drive in hex on each line
 
 
 class SpareRecord(msgspec.Struct, frozen=True):
@@ -59,29 +60,23 @@ class SpareRecord(msgspec.Struct, frozen=True):
                     copies.append(file.parent)
         return copies
 
-    def keep(self, record: NodeRecord, given_up: Collection[DriveId], *, is_needed: bool) -> None:
+    def keep(self, record: NodeRecord, fates: Testimony, *, is_needed: bool) -> None:
         """Updates the node's copies, and creates this one if it `is_needed`. Raises OSError.
 
-        `given_up` are the drives that a forced recovery has given up. The state directory on the disk of such a drive
-        does not know that.
+        The state directory on the disk of a drive that has ended may not know of that, so the copies get the `fates`.
         """
-        lines = "".join(f"{drive.hex()}\n" for drive in sorted(given_up))
         paths = set(self.list_copies(record))
         if is_needed:
             paths.add(self.path)
         for path in paths:
             create_directory(path, 0o700)
             write_private(path / _PEER_LISTEN_FILE, self.peer_listen.encode())
-            write_private(path / _GIVEN_UP_FILE, lines.encode())
+            write_standing(path, fates)
             StateDirectory(path).write_record(record)
 
-    def read_given_up(self) -> list[DriveId]:
-        """Returns the drives that `keep` was last given, or none if that cannot be read."""
-        try:
-            lines = (self.path / _GIVEN_UP_FILE).read_text().split()
-            return [DriveId(bytes.fromhex(line)) for line in lines]
-        except (OSError, ValueError):
-            return []
+    def read_fates(self) -> Testimony:
+        """Returns what `keep` was last given, as far as that can be read."""
+        return merge([read_standing(self.path), convert_spare(self.path)])
 
     def check_may_form(self) -> None:
         """Raises ConfigError if a node of an existing store has had this peer address, at whatever paths.

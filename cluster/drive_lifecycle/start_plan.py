@@ -63,6 +63,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     revision: int = 0  # revision of the drive list; see Format
     # Directories that hold a copy of a drive.
     copies: Mapping[DriveLocation, DriveId] = msgspec.field(default_factory=dict)
+    # Directories that hold a drive which is no longer on the node's list.
+    former: Mapping[DriveLocation, DriveId] = msgspec.field(default_factory=dict)
     ancestors: tuple[ClusterId, ...] = ()  # see Layout
 
     @property
@@ -148,17 +150,18 @@ def plan_known_drives(
     owner = find_owner(directories, owner)
     directories = [_reject_foreign_drive(directory, owner) for directory in directories]
     formats = [directory.format for directory in directories if directory.format is not None]
-    # A format that is no longer `forming` is newer than one that is. Faults are merged from all drives below, because
-    # each may be recorded on a different one.
+    # A format that is no longer `forming` is newer than one that is.
     reference = max(formats, key=lambda form: (not form.forming, form.revision))
-    faults = {
-        member.drive: member.faulty for form in formats for member in form.members if member.faulty
-    }
-    members = [replace(member, faulty=faults.get(member.drive, "")) for member in reference.members]
+    members = reference.members
     known_paths = {member.drive: parse_location(member.path) for member in members}
     known_paths.update(last_paths or {})
     copies = _find_copies(directories, known_paths)
     directories = [_reject_copy(directory, copies) for directory in directories]
+    former = {
+        directory.path: directory.format.drive
+        for directory in directories
+        if directory.format and _reject_former_drive(directory, members).format is None
+    }
     directories = [_reject_former_drive(directory, members) for directory in directories]
     forming = all(form.forming for form in formats)
     assigned = _assign_directories(members, directories, known_paths)
@@ -181,6 +184,7 @@ def plan_known_drives(
         left_out=left_out,
         revision=reference.revision,
         copies=copies,
+        former=former,
     )
 
 
@@ -413,8 +417,6 @@ def _make_slot(
     def unusable(state: DriveState, reason: str) -> Slot:
         return Slot(member=member, path=directory.path, state=state, reason=reason)
 
-    if member.faulty:
-        return unusable(DriveState.FAULTY, member.faulty)
     holders = _select_holding(directories, member.drive)
     if len(holders) > 1:
         listed = " and ".join(str(holder.path) for holder in holders)

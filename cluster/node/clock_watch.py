@@ -29,7 +29,8 @@ from cluster.base.runtime import Runtime
 from cluster.base.wakeups import seconds_to_beat
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
-from cluster.state.mirror import read_mirrored, write_mirrored
+from cluster.state.late_writes import StateFile
+from cluster.state.mirror import read_mirrored
 
 _POLL_SECONDS = 2.0
 _DATE_STORED_EVERY_MS = 3_600_000
@@ -44,12 +45,6 @@ class ClockInDoubt(msgspec.Struct, frozen=True):
 
 class ClockTrusted(msgspec.Struct, frozen=True):
     """Event: this node trusts its clock again."""
-
-
-class JumpNotStored(msgspec.Struct, frozen=True):
-    """Event: the state directory is not writable, so a clock jump will not be remembered across a restart."""
-
-    reason: str
 
 
 class _StoredClock(msgspec.Struct, frozen=True):
@@ -118,11 +113,9 @@ class ClockWatch:
         self._downtimes = DowntimeDoubt(self._detector.trusted_offset_ms)
         self._history = ClockHistory()
         self._agreeing: set[NodeId] = set()  # the peers that had this time when last heard
-        self._file: Path | None = None
+        self._file: StateFile | None = None
         self._stored: _StoredClock | None = None  # what this process has written to that file
         self._storing = trio.Lock()
-        self._writer = trio.CapacityLimiter(1)  # an abandoned write must end before the next begins
-        self._is_store_failing = False
 
     async def persist_in(self, file: Path, last_use_ms: int = 0) -> None:
         """Continues from what this file says about the time before the restart, and keeps the file up to date.
@@ -137,7 +130,7 @@ class ClockWatch:
         else:
             self._restore(stored)
             self._restore_downtimes(stored.downtimes, stored.wall_ms - stored.jumped_ms)
-        self._file = file
+        self._file = StateFile(file, self._runtime.emit)
         await self._store()
 
     def own(self) -> ClockReading:
@@ -307,13 +300,6 @@ class ClockWatch:
             is_outdated = self._stored is None or self._stored.is_outdated_by(present)
             if not (always or is_outdated):
                 return
-            write = partial(write_mirrored, self._file, msgspec.json.encode(present))
-            try:
-                await trio.to_thread.run_sync(write, limiter=self._writer, abandon_on_cancel=True)
-            except (OSError, RuntimeError, MemoryError) as error:
-                if not self._is_store_failing:
-                    self._runtime.emit(JumpNotStored(str(error)))
-                self._is_store_failing = True
-            else:
+            await self._file.store(msgspec.json.encode(present))
+            if not self._file.problem:
                 self._stored = present
-                self._is_store_failing = False

@@ -1,7 +1,6 @@
 """Adds drives to a running node, and removes those that have lost their position in the layout."""
 
 import math
-from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -12,7 +11,6 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.drive_list import check_new_directory
-from cluster.drive_lifecycle.fault_marks import GIVEN_UP
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.file_system.directory_calls import call_for_directories
@@ -58,7 +56,7 @@ class NodeDrives:
             raise ConfigError(
                 f"{path} holds the state directory of this node: choose another directory"
             )
-        reusable = self._slots.find_reusable(replacing, self._agreement.current.given_up)
+        reusable = [replacing] if replacing and self._slots.is_reusable(replacing) else []
         check = partial(check_new_directory, self._slots.plan, path, reusable)
         return await self._runtime.offload(check) is not None
 
@@ -111,8 +109,7 @@ class NodeDrives:
         is_reused = await self.check_directory(path, replacing)
         drive_id = DriveId(self._runtime.rng.randbytes(16))
         await self._write_record(adding=path)
-        given_up = self._agreement.current.given_up
-        await self._slots.add(path, drive_id, replacing if is_reused else None, given_up)
+        await self._slots.add(path, drive_id, replacing if is_reused else None)
         await self._write_record()
         drive = self._slots.by_id[drive_id]
         if not isinstance(drive, LocalDrive):
@@ -160,14 +157,14 @@ class NodeDrives:
             )
 
     async def follow_layout(self) -> None:
-        """Marks the drives that were given up, and removes retiring ones once they hold nothing. Runs until cancelled.
+        """Ends the drives that were given up, and removes retiring ones once they hold nothing. Runs until cancelled.
 
         If the disk of the state directory is full or fails, it repeats the write of the node record until that works.
         """
         while True:
             drives = self._slots.by_id
             layout = self._agreement.current
-            await self.mark_given_up(self._agreement.current.given_up)
+            await self._slots.follow(layout)
             try:
                 await self._remove_empty_drives()
             except OSError as error:
@@ -178,11 +175,6 @@ class NodeDrives:
             if self._slots.by_id is drives and self._agreement.current is layout:
                 with trio.move_on_after(_REMOVAL_RETRY_SECONDS if self._find_empty() else math.inf):
                     await self.wait_changed()
-
-    async def mark_given_up(self, drives: Collection[DriveId]) -> None:
-        """Keeps those of these drives that belong to this node from serving after the next start."""
-        for drive in self._slots.by_id.keys() & drives:
-            await self._slots.marks.put(drive, GIVEN_UP, self._runtime.emit)
 
     async def _finish_removals(self) -> None:
         await self._remove_empty_drives()

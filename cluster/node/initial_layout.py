@@ -1,6 +1,6 @@
 """Finds the layout with which a node starts, and then compares it with the layout register."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from cluster.layout.members import NodeEntry as LayoutNode
 from cluster.layout.names import name_of
 from cluster.node.core import Core
 from cluster.node.join.admission import Admission
+from cluster.standing.rule import choose_layout
 from cluster.state.config import Config
 from cluster.topology import agreement
 from cluster.topology.changes.code import check_requested_code
@@ -33,15 +34,17 @@ def find_layout(
     *,
     has_seeds: bool = False,
 ) -> Layout:
-    """Returns the newest layout on the drives, or else that of the cluster being joined, or else a new one.
+    """Returns the layout that the drives supply, or else that of the cluster being joined, or else a new one.
 
     Raises ConfigError if there is none and a new one cannot be made, if `config` asks for another code, or if
     its feature level is too low.
     """
-    copies = [drive.layout.data for drive in slots.drives if drive.layout is not None]
-    held = _decode_copies(copies) or read_noted_layouts(slots.find_without_index())
-    if held:
-        newest = max(held, key=lambda layout: layout.epoch)
+    copies = [drive.layout for drive in slots.drives if drive.layout is not None]
+    believed, others = agreement.read_copies(copies)
+    if not believed and not others:
+        believed = read_noted_layouts(slots.find_without_index())
+    if newest := choose_layout(believed, others):
+        slots.witnesses.provisional = None if believed else newest
         check_upgraded(newest.feature_level)
         check_requested_code(newest, config.erasure)
         return inherit_layout(newest, plan.cluster, plan.ancestors)
@@ -71,12 +74,7 @@ def find_layout(
 def read_noted_layouts(roots: Sequence[Path]) -> list[Layout]:
     """Returns the layouts that drives without their external indexes have noted. Blocking."""
     notes = call_for_directories(partial(read_note, name=LAYOUT_NOTE), roots)
-    return _decode_copies(notes.values())
-
-
-def _decode_copies(copies: Iterable[bytes]) -> list[Layout]:
-    """Leaves out the copies that are damaged."""
-    return [layout for layout in map(agreement.read_copy, copies) if layout is not None]
+    return list(filter(None, map(agreement.read_copy, notes.values())))
 
 
 async def agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:

@@ -76,8 +76,8 @@ async def finish_restore(core: Core, slots: DriveSlots) -> RecoveredFromCopy | N
         missing = await _settle_missing(core, drive, buckets, fallbacks)
         newer = await drive.examine_copy(partial(CopiedShards.set_aside_newer, as_of_ms=as_of_ms))
         await slots.store_watermarks()  # those of the copy may be ahead of its index
-        if slots.marks.problem:
-            raise UnavailableError(f"the state directory cannot be written: {slots.marks.problem}")
+        if slots.state_problem:
+            raise UnavailableError(f"the state directory cannot be written: {slots.state_problem}")
         older = await core.runtime.offload(partial(_report_older, root, buckets, fallbacks))
         await drive.end_restore()
     except (OSError, apsw.Error, DriveError) as error:

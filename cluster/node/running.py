@@ -306,7 +306,7 @@ class Node:
     async def remember_exclusion(self) -> None:
         """Waits until a peer has excluded this node, and then keeps it from serving after a start without peers."""
         await self.core.excluded.wait()
-        await self.node_drives.mark_given_up(self.slots.by_id)
+        await self.slots.give_up()
 
     async def ready(self) -> tuple[bool, str]:
         """Returns whether the node is ready for requests, and a one-line explanation, which is public."""

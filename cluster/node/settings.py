@@ -58,8 +58,6 @@ def drive_settings(
     plan: Plan,
     background: BackgroundSwitch,
     writes: WriteCounts,
-    *,
-    had_peers: bool,
 ) -> DriveSettings:
     """Returns the settings for all drives. Blocking, because it queries the file systems."""
     return DriveSettings(
@@ -71,7 +69,6 @@ def drive_settings(
         index_directories=expand_directories(config.index_directories),
         # Well before the drive would be rebuilt on the others, which copies all its shards.
         index_wait_seconds=60 * config.rebuild_drive_minutes / 3,
-        had_peers=had_peers,
         hung_seconds=config.drive_timeout_seconds,
         scrubber=partial(Scrubber, period_seconds=config.scrub_days * 86400),
         background=background,

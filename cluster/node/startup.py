@@ -107,11 +107,9 @@ async def open_node(
     plan = start.plan
     background = BackgroundSwitch()
     writes = WriteCounts(plan.node, write_counters)
-    peer_watermarks = await runtime.offload(partial(PeerWatermarks, start.state.path))
     async with AsyncExitStack() as stack:
-        slots = await _open_drives(
-            start, stack, background, writes, had_peers=peer_watermarks.has_peers
-        )
+        slots = await _open_drives(start, stack, background, writes)
+        peer_watermarks = PeerWatermarks(slots.witnesses)
         layout = await _load_layout(start, slots)
         addresses = AddressBook(plan.node, lambda: layout, start.options.seeds)
         roots = slots.find_open_directories()
@@ -188,15 +186,13 @@ async def _open_drives(
     stack: AsyncExitStack,
     background: BackgroundSwitch,
     writes: WriteCounts,
-    *,
-    had_peers: bool,
 ) -> DriveSlots:
     """Opens the drives for as long as `stack` lasts, and waits until one of them can tell the layout."""
     runtime = start.runtime
     settings = await runtime.offload(
-        partial(drive_settings, start.config, start.plan, background, writes, had_peers=had_peers)
+        partial(drive_settings, start.config, start.plan, background, writes)
     )
-    given_up = await runtime.offload(start.spare.read_given_up)
+    spare = await runtime.offload(start.spare.read_fates)
     slots = await stack.enter_async_context(
         open_slots(
             start.plan,
@@ -204,7 +200,7 @@ async def _open_drives(
             settings=settings,
             files=start.files,
             state=start.state.path,
-            given_up=given_up,
+            spare=spare,
         )
     )
     await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))

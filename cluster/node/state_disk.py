@@ -13,7 +13,6 @@ import trio
 
 from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ConfigError
-from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.statuses import ask_statuses
@@ -24,6 +23,7 @@ from cluster.engine.local.format import COPIES
 from cluster.node.core import Core
 from cluster.node.drives import NodeDrives
 from cluster.node.state_scrub import StateScrub
+from cluster.standing.rule import Testimony
 from cluster.state.directory import (
     DEFAULT_DRIVE,
     DEFAULT_STATE,
@@ -70,7 +70,7 @@ class StateDisk:
         self._needs_spare = False
         self.spare_problem = ""
         # What `_keep_spare` has last stored.
-        self._kept: tuple[NodeRecord, set[DriveId], bool] | None = None
+        self._kept: tuple[NodeRecord, Testimony, bool] | None = None
         self._record: NodeRecord | None = None
         self._record_version: tuple[int, int, int] | None = None
         self._lock = trio.Lock()
@@ -84,7 +84,7 @@ class StateDisk:
 
     def describe_fault(self) -> str:
         """Returns what cannot be written or repaired in the state directory, or an empty string."""
-        if problem := self._slots.marks.problem:
+        if problem := self._slots.state_problem:
             return f"the state directory {self.state.path} cannot be written ({problem})"
         if self.scrub.unrepaired:
             first = self.scrub.unrepaired[0]
@@ -124,10 +124,10 @@ class StateDisk:
             has_named_drive = bool(self.sharers.intersection(self._spare.named))
             if self._can_keep_spare and has_named_drive and not self._needs_spare:
                 self._needs_spare = await self._has_other_disks()
-            given_up = self._core.layout.given_up.intersection(self._slots.by_id)
-            given_up |= self._slots.marks.list_given_up()
+            await self._slots.follow(self._core.layout)
+            fates = Testimony(fates=self._slots.witnesses.ledger.fates)
             try:
-                await self._core.runtime.offload(partial(self._keep_spare, given_up))
+                await self._core.runtime.offload(partial(self._keep_spare, fates))
             except OSError as error:
                 self.spare_problem = f"{self._spare.path} cannot be written ({error.strerror})"
             else:
@@ -151,20 +151,16 @@ class StateDisk:
             disks |= {status.usage.disk for status in await ask_statuses(drives) if status.usage}
         return bool(disks - {_UNKNOWN_DISK, self._disk})
 
-    def _keep_spare(self, given_up: set[DriveId]) -> None:
+    def _keep_spare(self, fates: Testimony) -> None:
         """Updates the spare record if its content has changed, or the need for it. Blocking. Raises OSError."""
         # If the state directory has failed, the copy must stay as it is.
         with suppress(ConfigError):
             record = self._read_record()
             # Until a start has finished, a copy of a node has the record of its original.
             is_own = record is not None and record.directory == self.state.locate()
-            if (
-                record is not None
-                and is_own
-                and (record, given_up, self._needs_spare) != self._kept
-            ):
-                self._spare.keep(record, given_up, is_needed=self._needs_spare)
-                self._kept = record, given_up, self._needs_spare
+            if record is not None and is_own and (record, fates, self._needs_spare) != self._kept:
+                self._spare.keep(record, fates, is_needed=self._needs_spare)
+                self._kept = record, fates, self._needs_spare
 
     def _read_record(self) -> NodeRecord | None:
         """Reads the record only if its file has changed, so that the disk can sleep. Raises ConfigError."""

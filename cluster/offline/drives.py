@@ -2,7 +2,7 @@
 
 import fcntl
 import os
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -16,7 +16,7 @@ from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.external_index.location import IndexUnavailableError, find_index
 from cluster.engine.local.file_system.file_ops import FileOps
-from cluster.engine.local.format import DirectoryContent, FoundDirectory
+from cluster.engine.local.format import DirectoryContent, Format, FoundDirectory
 from cluster.engine.local.index_damage.former_indexes import find_former_indexes
 from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE, DamagedJournalError
 from cluster.engine.local.index_damage.journal.replay import build_index
@@ -24,6 +24,8 @@ from cluster.engine.local.ownership import LOCK_FILE
 from cluster.layout.document import Layout
 from cluster.layout.levels import check_upgraded
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
+from cluster.standing.drive_notes import read_testimony
+from cluster.standing.rule import NO_TESTIMONY, choose_layout, judge
 from cluster.topology.agreement import read_copy
 
 
@@ -34,7 +36,7 @@ class OfflineDrive:
     path: Path
     drive: DriveId | None  # None if format.json is unreadable; only shard files are used then
     index: ReadOnlyIndex | None  # None if the index is unreadable
-    is_marked: bool = False  # its sibling drives record that it has lost acknowledged commits
+    is_marked: bool = False  # it has ended, or may be outdated for another reason
 
 
 @attrs.frozen(kw_only=True)
@@ -52,15 +54,34 @@ class OfflineDrives:
         return (*self.ancestors, self.cluster)[0]
 
     def find_layout(self) -> Layout | None:
-        """Returns the newest layout of which any drive has a readable copy, or None. Raises FeatureLevelError."""
-        indexes = [drive.index for drive in self.drives if drive.index is not None]
-        decoded = (read_copy(index.value("layout") or b"") for index in indexes)
-        copies = [layout for layout in decoded if layout is not None]
-        if not copies:
-            return None
-        newest = max(copies, key=lambda layout: layout.epoch)
-        check_upgraded(newest.feature_level)
-        return newest
+        """See `find_offline_layout`."""
+        return find_offline_layout(self.drives)
+
+
+def find_offline_layout(drives: Sequence[OfflineDrive]) -> Layout | None:
+    """Returns the layout that the drives supply, or None if none has a readable copy. Raises FeatureLevelError."""
+    believed: list[Layout] = []
+    others: list[Layout] = []
+    for drive in drives:
+        if drive.index is not None and (layout := read_copy(drive.index.value("layout") or b"")):
+            (others if drive.is_marked else believed).append(layout)
+    chosen = choose_layout(believed, others)
+    if chosen is not None:
+        check_upgraded(chosen.feature_level)
+    return chosen
+
+
+def find_ended(formats: Mapping[Path, Format]) -> set[DriveId]:
+    """Returns those of these drives that have ended. Raises ConfigError if two of them have ended each other."""
+    held = {form.drive: read_testimony(path) for path, form in formats.items()}
+    verdicts = {path: judge(form.drive, NO_TESTIMONY, held) for path, form in formats.items()}
+    rivals = [str(path) for path, verdict in verdicts.items() if verdict and verdict.is_rival]
+    if rivals:
+        raise ConfigError(
+            f"{', '.join(rivals)} have two histories, each of which has gone on without the other: list only the "
+            "drives of one"
+        )
+    return {formats[path].drive for path, verdict in verdicts.items() if verdict}
 
 
 @contextmanager
@@ -83,9 +104,9 @@ def open_offline_drives(
     if not formats:
         raise ConfigError(f"no drive was found. {'; '.join(problems)}")
     _require_one_cluster(inspected)
-    marked = {
-        member.drive for drive_format in formats for member in drive_format.members if member.faulty
-    }
+    marked = find_ended(
+        {path: found.format for path, found in zip(paths, inspected, strict=True) if found.format}
+    )
     with ExitStack() as stack:
         opener = _DriveOpener(index_directories, marked, stack, problems)
         for path, directory in zip(paths, inspected, strict=True):

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId
-from cluster.drive_lifecycle.fault_marks import MARKS_FILE
 from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_lock import DriveLock
@@ -29,13 +28,13 @@ from cluster.engine.local.external_index.location import (
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import Format, NodeDrive, write_format
 from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
-from cluster.engine.local.notes import WATERMARKS_NOTE
 from cluster.engine.local.whereabouts import WHEREABOUTS_FILE, read_whereabouts
 from cluster.layout.document import Layout
-from cluster.layout.levels import check_upgraded
-from cluster.offline.drives import OfflineDrive, replay_journal
+from cluster.offline.drives import OfflineDrive, find_ended, find_offline_layout, replay_journal
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.offline.keys import KeyEvidence, read_key_evidence
+from cluster.standing.conversion import OLD_PEERS_FILE
+from cluster.standing.drive_notes import forget_watermarks
 from cluster.state.backup import Backup
 from cluster.state.directory import (
     ADMISSION_FILE,
@@ -45,8 +44,9 @@ from cluster.state.directory import (
     ENDPOINT_FILE,
     FORK_FILE,
     LAST_BACKUP_FILE,
-    PEER_WATERMARKS_FILE,
+    MARKS_FILE,
     ROTATING_AUTHORITY_FILES,
+    STANDING_FILE,
     NodeRecord,
     StateDirectory,
 )
@@ -55,7 +55,6 @@ from cluster.state.fork_identity import ForkIdentity, read_fork_identity, write_
 from cluster.state.key_shares import combine_shares
 from cluster.state.mirror import write_mirrored
 from cluster.state.ownership import require_own_directory
-from cluster.topology.agreement import read_copy
 from cluster.transport.tls.identity import Authority
 
 # The watermarks of the parent may be newer than the copies of the drives, which would then count as rolled back.
@@ -66,7 +65,8 @@ _FILES_OF_THE_PARENT = (
     ENDPOINT_FILE,
     LAST_BACKUP_FILE,
     MARKS_FILE,
-    PEER_WATERMARKS_FILE,
+    STANDING_FILE,
+    OLD_PEERS_FILE,
     *ROTATING_AUTHORITY_FILES,
 )
 
@@ -278,7 +278,7 @@ class CopiedNode:
             if self.indexes[path] != path:
                 attach_index(path, self.indexes[path], files)
             (path / WHEREABOUTS_FILE).unlink(missing_ok=True)
-            (path / WATERMARKS_NOTE).unlink(missing_ok=True)
+            forget_watermarks(path)
             write_format(path, forked, files)
         (state.path / FORK_FILE).unlink()
         sync_directory(state.path)
@@ -394,22 +394,26 @@ def _read_indexes(
     with ExitStack() as stack:
         drives = []
         problem = ""
+        ended = find_ended(formats)
         for path, drive_format in formats.items():
             index = None
             with suppress(UnreadableIndexError):  # the node rebuilds it
                 index = stack.enter_context(closing(ReadOnlyIndex(indexes[path])))
-            drive = OfflineDrive(path=path, drive=drive_format.drive, index=index)
+            drive = OfflineDrive(
+                path=path,
+                drive=drive_format.drive,
+                index=index,
+                is_marked=drive_format.drive in ended,
+            )
             drives.append(drive)
             try:
                 drives += replay_journal(drive, stack)
             except UnreadableIndexError as error:
                 problem = f" ({error})"
-        copies = [read_copy(drive.index.value("layout") or b"") for drive in drives if drive.index]
-        if not any(copies):
+        layout = find_offline_layout(drives)
+        if layout is None:
             raise ConfigError(
                 f"none of these drives has a readable index{problem}, so no node could start with them. Copy the "
                 "drives of a stopped node, or snapshots of their file systems"
             )
-        layout = max(filter(None, copies), key=lambda layout: layout.epoch)
-        check_upgraded(layout.feature_level)
         return layout, read_key_evidence(layout, drives)

@@ -29,9 +29,9 @@ MIRROR = "state-mirror"  # a directory of its own, which most file systems place
 _MIRRORED = re.compile(
     r"cluster\.key(\.next|\.old(-\d+)?)?|authority\.pem(\.next|\.previous)?|node-key\.pem(\.next)?|node\.pem"
     r"|(node|root-credentials|drive-faults|clock-jump|minio-variables|endpoint)\.json"
-    r"|key-server|peer-watermarks|last-backup|last-token|last-root|past-roots|cluster-secrets"
+    r"|key-server|standing|last-backup|last-token|last-root|past-roots|cluster-secrets"
 )
-_BINARY = "peer-watermarks"  # all other files are text
+_BINARY = "standing"  # all other files are text
 _MESSAGE_PACK = msgspec.msgpack.Decoder()
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0e-\x1f]")
 _STAMP = struct.Struct("<Qq")  # the inode number and the mtime of the file

@@ -33,6 +33,7 @@ _OWN_ENTRIES = (
     "root-credentials.json*",
     "node.json",
     "drive-faults.json",
+    "standing",
     "peer-watermarks",
     "authority.pem*",
     "node-key.pem*",

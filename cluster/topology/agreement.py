@@ -28,6 +28,7 @@ from cluster.layout.validation import LayoutError
 from cluster.metadata.register_client import RegisterClient
 from cluster.register.mutations import HeadIs
 from cluster.register.records import Version
+from cluster.standing.rule import choose_layout
 from cluster.topology.changes.history import add_to_history
 
 LAYOUT_DOCUMENT = b"layout"
@@ -67,7 +68,7 @@ class LayoutAgreement:
         self._why_too_old = ""
 
     async def open(self) -> Layout:
-        """Loads the newest layout that any of the node's drives holds, and makes it durable on all of them.
+        """Loads the layout that the node's drives supply, and makes it durable on all of them.
 
         Unreadable copies are ignored. If no drive has a copy, the initial layout stays in force.
 
@@ -75,14 +76,13 @@ class LayoutAgreement:
             LayoutConflictError: The copies contradict each other.
         """
         async with self._lock:
-            copies = (read_copy(copy.data) for copy in self._copies())
-            layouts = [self._inherit(layout) for layout in copies if layout is not None]
-            if layouts:
-                self._check_cluster(layouts[0])
-                self._put_in_force(layouts[0])
-            for layout in layouts:
-                if self._is_newer(layout):
-                    self._put_in_force(layout)
+            believed, others = read_copies(self._copies())
+            if chosen := choose_layout(believed, others):
+                chosen = self._inherit(chosen)
+                self._check_cluster(chosen)
+                self._put_in_force(chosen)
+            for layout in believed:
+                self._is_newer(self._inherit(layout))  # it must not contradict the chosen one
             await self._write_copies(self.current, self.encoded)
         return self.current
 
@@ -257,6 +257,13 @@ class LayoutAgreement:
         async with trio.open_nursery() as nursery:
             for copy in self._copies():
                 nursery.start_soon(keep, copy)
+
+
+def read_copies(copies: Sequence[LayoutCopy]) -> tuple[list[Layout], list[Layout]]:
+    """Returns the readable layouts of the drives that are believed, and those of the others."""
+    believed = (read_copy(copy.data) for copy in copies if copy.is_believed)
+    others = (read_copy(copy.data) for copy in copies if not copy.is_believed)
+    return list(filter(None, believed)), list(filter(None, others))
 
 
 def read_copy(data: bytes) -> Layout | None:

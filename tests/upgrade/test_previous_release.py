@@ -14,7 +14,7 @@ from tests.support.e2e.identical_nodes import SECRET, share
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.tier.processes import ask, run
 from tests.support.upgrade.frozen_stores import unpack_frozen_store
-from tests.support.upgrade.release import CANDIDATE, RELEASE, check_out_release
+from tests.support.upgrade.release import LAST_RELEASE, RELEASE, check_out_release
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -26,7 +26,7 @@ def release(tmp_path_factory):
     return check_out_release(tmp_path_factory.mktemp("release"))
 
 
-@pytest.fixture(params=[RELEASE, CANDIDATE])
+@pytest.fixture(params=[RELEASE, LAST_RELEASE])
 def earlier_version(request, tmp_path_factory):
     """A checkout of each version from which users upgrade."""
     return check_out_release(tmp_path_factory.mktemp("release"), request.param)

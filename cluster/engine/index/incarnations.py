@@ -68,11 +68,12 @@ class Incarnations:
         return commits.watermark
 
     def find_rollback(self, watermark: CommitWatermark) -> str:
-        """Describes the rollback that a peer's watermark proves, or returns "" if it proves none."""
+        """Describes the rollback that a watermark proves, or returns "". The incarnation 0 stands for any."""
         ends = dict(self.history)
+        start = self._past[0].start if self._past else self._opened_at
         if watermark.incarnation in ends:  # it must have got as far as the peer has seen
             last_commit = ends[watermark.incarnation]
-        elif self._past and self._past[0].start < watermark.durable <= self._opened_at:
+        elif watermark.incarnation and start < watermark.durable <= self._opened_at:
             # The history covers this commit number, but says that another incarnation has made the commit.
             return (
                 "commits were lost that had been reported as durable: "

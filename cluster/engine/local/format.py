@@ -5,17 +5,14 @@ import errno
 import json
 import os
 import stat
-from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
 import crc32c
 import msgspec
-from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.kinds.lookup import find_drive_kind
 from cluster.engine.os_errors import is_shortage
@@ -58,7 +55,6 @@ class NodeDrive(msgspec.Struct, frozen=True, kw_only=True):
     drive: DriveId
     path: str
     position: int
-    faulty: str = ""  # if set, why the drive must not vote again (lost commits)
 
 
 class Format(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,6 +68,7 @@ class Format(msgspec.Struct, frozen=True, kw_only=True):
     members: tuple[NodeDrive, ...]
     revision: int = 0  # revision of `members`; lower on a drive that missed a change to the list
     ancestors: tuple[ClusterId, ...] = ()  # see Layout
+    faulty: tuple[DriveId, ...] = ()  # only version 2.0 writes it; see cluster.standing.conversion
 
     @property
     def me(self) -> NodeDrive:
@@ -122,7 +119,7 @@ def encode_format(form: Format) -> bytes:
                 "path": member.path,
                 "set": 0,  # reserved
                 "position": member.position,
-                "faulty": member.faulty,
+                "faulty": "",  # reserved
             }
             for member in form.members
         ],
@@ -159,9 +156,13 @@ def decode_format(data: bytes) -> Format:
                     drive=DriveId(bytes.fromhex(member_fields["drive"])),
                     path=member_fields["path"],
                     position=member_fields["position"],
-                    faulty=member_fields["faulty"],
                 )
                 for member_fields in inner["drives"]
+            ),
+            faulty=tuple(
+                DriveId(bytes.fromhex(member_fields["drive"]))
+                for member_fields in inner["drives"]
+                if member_fields["faulty"]
             ),
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:
@@ -242,31 +243,6 @@ def describe_unreadable(path: DriveLocation, error: OSError) -> FoundDirectory:
         detail=f"cannot be read ({error.strerror})",
         has_io_error=error.errno == errno.EIO,
     )
-
-
-def store_fault(
-    roots: Sequence[DriveLocation], drive: DriveId, reason: str, files: FileOps
-) -> bool:
-    """Marks `drive` as faulty on the drives at `roots`, so that a restart does not reopen it.
-
-    An empty `reason` clears the mark. Returns whether at least one drive stored the change.
-    """
-
-    def work(root: DriveLocation) -> bool:
-        try:
-            form = inspect_directory(root).format
-            if form is None:
-                return False
-            members = tuple(
-                replace(member, faulty=reason) if member.drive == drive else member
-                for member in form.members
-            )
-            write_format(root, replace(form, members=members), files)
-        except OSError:
-            return False  # that drive is failing, but another may store the mark
-        return True
-
-    return any(call_for_directories(work, roots).values())
 
 
 def write_format(root: DriveLocation, form: Format, files: FileOps) -> None:

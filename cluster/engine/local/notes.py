@@ -10,7 +10,6 @@ from cluster.state.durable_files import write_private
 
 COMMIT_NOTE = f"{INDEX_FILE}-commit"  # an external index that lacks this commit was rolled back
 LAYOUT_NOTE = f"{INDEX_FILE}-layout"  # lets a node without any index find its peers
-WATERMARKS_NOTE = "watermarks"  # the last commits of the node's other drives
 
 
 def read_note(root: Path, name: str) -> bytes:

@@ -36,7 +36,7 @@ class DriveSettings:
     min_free_ratio: float = 0.02
     index_directories: tuple[Path, ...] = ()  # where external indexes are looked for
     index_wait_seconds: float = 600.0  # an external index that is away for this long counts as lost
-    had_peers: bool = False  # when the node last ran, so that any journal is from an earlier time
+
     bad_shards_allowed: int = 3  # read errors in this many shards cause a test of the whole disk
     scrubber: Callable[[ScrubTarget], DriveScrubber] | None = None  # scrubber factory
     limits: Limits = attrs.field(factory=Limits)

@@ -20,6 +20,8 @@ _decoder = msgspec.msgpack.Decoder(HoldingsRecord)
 class LayoutCopy:
     """The layout stored on one drive. It is committed together with the epoch that the acceptor enforces."""
 
+    is_believed = True  # false while its drive is in quarantine
+
     def __init__(
         self,
         drive: DriveId,

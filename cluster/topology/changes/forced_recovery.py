@@ -83,7 +83,7 @@ def plan_recovery(
     if not stalled:
         _refuse_needless(layout, survivors)
     survivors = _leave_out_rolled_back(layout, survivors)
-    # Of two recoveries from the same layout, the later one has the higher epoch.
+    # Two recoveries from the same layout must not make the same epoch.
     epoch = max(layout.epoch + _EPOCH_GAP, now_ms)
     lost = [node for node in layout.members if node not in survivors.nodes]
     recovery = Recovery(

@@ -11,13 +11,13 @@ import trio
 
 from cluster.admin.forced_recovery import force_recovery, prepare_recovery
 from cluster.admin.replacement import plan_replacement, start_replacement
-from cluster.base.errors import NotFoundError
+from cluster.base.errors import ConfigError, NotFoundError
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.drive import DriveState
-from cluster.engine.local.notes import WATERMARKS_NOTE
 from cluster.node.startup import open_node
+from cluster.standing.rule import NO_TESTIMONY
 from cluster.state.config import Config
-from cluster.state.directory import CLOCK_JUMP_FILE, NodeRecord, StateDirectory
+from cluster.state.directory import CLOCK_JUMP_FILE, STANDING_FILE, NodeRecord, StateDirectory
 from cluster.state.mirror import MIRROR
 from tests.support.node.shifted_clock import ShiftedRuntime
 from tests.support.sim.content import put_request
@@ -131,7 +131,7 @@ async def test_a_stalled_state_directory_does_not_hold_up_a_forced_recovery(rest
 async def test_a_damaged_note_condemns_no_drive(tmp_path):
     async with start(tmp_path):
         pass
-    note = tmp_path / "disk2/drive" / WATERMARKS_NOTE
+    note = tmp_path / "disk2/drive" / STANDING_FILE
     note.write_bytes(note.read_bytes()[:-1] + b"\x7f")  # a commit that was never made
     async with start(tmp_path) as node:
         assert [drive.state for drive in node.drives] == [ACTIVE, ACTIVE]
@@ -153,7 +153,9 @@ async def test_the_spare_record_names_a_drive_that_was_added_after_the_backup(tm
         identity = {"cluster": node.plan.cluster, "node": node.plan.node, "bootstrapped": False}
     spare = SpareRecord(tmp_path / "spare", [first])
     spare.keep(
-        NodeRecord(**identity, drives={}, added=(added, tmp_path / "gone")), (), is_needed=True
+        NodeRecord(**identity, drives={}, added=(added, tmp_path / "gone")),
+        NO_TESTIMONY,
+        is_needed=True,
     )
     state = StateDirectory(tmp_path / "disk1/state")
     spare.restore_added_drives(state)
@@ -165,15 +167,80 @@ async def test_the_spare_record_tells_a_disk_with_its_own_state_that_it_was_give
     first = tmp_path / "disk1"
     async with start(tmp_path, environment=environment) as node:
         spare = SpareRecord.locate([first / "drive"], environment)
-        spare.keep(node.keyring.directory.read_record(), (), is_needed=True)
+        spare.keep(node.keyring.directory.read_record(), NO_TESTIMONY, is_needed=True)
     first.rename(tmp_path / "unmounted")
     shutil.copytree(tmp_path / "unmounted/state", first / "state")
     async with start(tmp_path, environment=environment) as node:
         planned, _ = await prepare_recovery(node.core)
         await force_recovery(node.core, planned)
-        await until(spare.read_given_up)
+        await until(lambda: spare.read_fates().fates)
     shutil.rmtree(first)
     (tmp_path / "unmounted").rename(first)
     shutil.rmtree(tmp_path / "disk2")
     async with start(tmp_path, environment=environment) as node:
         await wait_for_states(node, FAULTY, MISSING)
+
+
+def swap(one, other):
+    one.rename(one.with_name("swapped"))
+    other.rename(one)
+    one.with_name("swapped").rename(other)
+
+
+@pytest.mark.parametrize("is_restarted", [True, False])
+async def test_the_real_disk_serves_again_after_its_old_copy(tmp_path, is_restarted):
+    async with start(tmp_path):
+        pass
+    shutil.copytree(tmp_path / "disk2", tmp_path / "copy")
+    async with start(tmp_path) as node:
+        await node.registers.write_document(b"later", b"content")
+    swap(tmp_path / "disk2", tmp_path / "copy")
+    async with start(tmp_path) as node:
+        await wait_for_states(node, ACTIVE, FAULTY)
+        if not is_restarted:
+            swap(tmp_path / "disk2", tmp_path / "copy")
+            await wait_for_states(node, ACTIVE, ACTIVE)
+    if is_restarted:
+        swap(tmp_path / "disk2", tmp_path / "copy")
+    async with start(tmp_path) as node:
+        assert [drive.state for drive in node.drives] == [ACTIVE, ACTIVE]
+
+
+@pytest.mark.parametrize("witness", ["the state directory", "the disk"])
+async def test_a_drive_that_has_left_does_not_return_alone(tmp_path, witness):
+    disks = (2, 3, 4)
+    async with start(tmp_path, disks) as node:
+        shutil.copytree(
+            tmp_path / "disk1", tmp_path / "old-state", ignore=shutil.ignore_patterns("*.sock")
+        )
+        await node.node_drives.remove(node.drives[2].drive_id)
+    for number in 2, 3:
+        shutil.rmtree(tmp_path / f"disk{number}")
+    if witness == "the disk":
+        swap(tmp_path / "disk1", tmp_path / "old-state")
+    else:
+        (tmp_path / "disk4/drive" / STANDING_FILE).unlink()
+    async with start(tmp_path, disks) as node:
+        assert node.drives[2].state is FAULTY
+        assert "retired or replaced" in node.drives[2].reason
+
+
+async def test_two_disks_that_have_given_each_other_up_stop_and_ask(tmp_path):
+    async with start(tmp_path, (2, 3)):
+        pass
+    shutil.copytree(tmp_path / "disk1", tmp_path / "other-state")
+    for absent in tmp_path / "disk2", tmp_path / "disk3":
+        absent.rename(tmp_path / "away")
+        async with start(tmp_path, (2, 3)) as node:
+            await force_recovery(node.core, (await prepare_recovery(node.core))[0])
+        (tmp_path / "away").rename(absent)
+        swap(tmp_path / "disk1", tmp_path / "other-state")
+    with pytest.RaisesGroup(
+        pytest.RaisesExc(ConfigError, match="without the other"), flatten_subgroups=True
+    ):
+        async with start(tmp_path, (2, 3)):
+            pass
+    (tmp_path / "disk2").rename(tmp_path / "away")
+    async with start(tmp_path, (2, 3)) as node:
+        assert node.drives[1].state is ACTIVE
+        await node.registers.write_document(b"later", b"content")

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from playwright.sync_api import expect
 
-from cluster.drive_lifecycle.fault_marks import MARKS_FILE
 from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
+from cluster.state.directory import MARKS_FILE
 from tests.support.metrics.scraping import Scraper
 
 pytestmark = pytest.mark.e2e

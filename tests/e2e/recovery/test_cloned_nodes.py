@@ -4,13 +4,13 @@ import contextlib
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
+from random import Random
 
-import msgspec
 import pytest
 
 from cli.client import send_request
 from cluster.admin.api.status import GetClusterStatus
-from cluster.state.directory import PEER_WATERMARKS_FILE
+from cluster.standing.witnesses import Witnesses
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import (
     ClusterOfProcesses,
@@ -56,8 +56,7 @@ def test_a_copy_of_a_running_node_is_refused_and_both_say_so(tmp_path):
 
 def read_seen(node: NodeProcess) -> set[int]:
     """Returns the incarnations of its peers' drives that a node has stored."""
-    path = node.state / PEER_WATERMARKS_FILE
-    stored = msgspec.msgpack.decode(path.read_bytes()) if path.exists() else {}
+    stored = Witnesses(node.state, print, Random()).peers
     return {incarnation for drives in stored.values() for incarnation, _ in drives.values()}
 
 

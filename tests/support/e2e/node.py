@@ -236,6 +236,7 @@ def running_node(
     settings: Mapping[str, str] = {},
     stays_quiet: bool = False,
     is_backed_up: bool = False,
+    source: Path | None = None,
 ) -> Iterator[NodeProcess]:
     """Yields a running node on new directories below `root`, and kills it afterwards."""
     node = NodeProcess(
@@ -249,6 +250,7 @@ def running_node(
         wrapper=wrapper,
         stays_quiet=stays_quiet,
         is_backed_up=is_backed_up,
+        source=source,
     )
     for number in range(1, drives + 1):
         node.drive(number).mkdir(parents=True, exist_ok=True)

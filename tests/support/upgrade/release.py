@@ -1,4 +1,4 @@
-"""Provides the source of the previous release, and of the release candidate that followed it."""
+"""Provides the source of the two releases from which users upgrade."""
 
 import subprocess
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 from tests.support.checkout import ROOT
 
 RELEASE = "352f161f"  # the commit of 1.3.0
-CANDIDATE = "4ac57a30"  # the commit of 2.0.0rc1
+LAST_RELEASE = "91b1afbb"  # the commit of 2.0.0
 
 
 def check_out_release(directory: Path, commit: str = RELEASE) -> Path:

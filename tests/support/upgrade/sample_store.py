@@ -17,8 +17,8 @@ import msgspec
 from cli.client import call_node
 from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
 from cluster.admin.api.remotes import AddRemote, RemoteSettings
-from cluster.drive_lifecycle.fault_marks import MARKS_FILE
 from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
+from cluster.state.directory import MARKS_FILE
 from cluster.state.durable_files import write_private
 from ext.notifications.api import AddTarget, ListTargets, TargetSettings
 from s3.objects.imports import IMPORTED_TIME, IMPORTED_VERSION
@@ -120,12 +120,8 @@ def _add_disk_errors(node: NodeProcess) -> None:
     errors = ErrorHistory()
     for kind in DiskErrorKind:
         errors = errors.add(kind, kind.value, "a sample", 1_700_000_000_000)
-    path = node.state / MARKS_FILE
-    marks = json.loads(path.read_text()) | {
-        "errors": {drive: errors},
-        "index_errors": {drive: errors},
-    }
-    write_private(path, msgspec.json.encode(marks))
+    marks = {"errors": {drive: errors}, "index_errors": {drive: errors}}
+    write_private(node.state / MARKS_FILE, msgspec.json.encode(marks))
     node.start()
 
 

@@ -101,6 +101,7 @@ class IndexedDrive(ABC):
         self._unreferenced: Collection[DataId] = ()
         # The first failure of a write, even if it came after leaving service.
         self.write_failure: StorageFailure | None = None
+        self.lacked: CommitWatermark | None = None  # what has shown a rollback of the open drive
         self.state_directory = ""  # see DriveStatus
         self._closed: trio.Event | None = None  # created when closing begins
         self._start_index_threads()
@@ -434,6 +435,7 @@ class IndexedDrive(ABC):
         if lost:
             # The loss is recorded on the drive itself, because its node may have no other drive.
             self.storage.rollback = lost
+            self.lacked = watermark
             self._commits.batch.ctl[ROLLBACK] = lost.encode()
             self._commits.when_durable(
                 self._commits.seq, lambda _: self.health.fail(StorageFailure(lost))

@@ -1,6 +1,7 @@
 """The drive slots of one node, on real directories."""
 
 import random
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import attrs
@@ -30,7 +31,8 @@ class Machine:
     def directory(self, index: int) -> Path:
         return self.root / f"d{index}"
 
-    def open(self, open_seconds=60):
+    @asynccontextmanager
+    async def open(self, open_seconds=60):
         rng = random.Random(1)
         plan = plan_drives(
             [inspect_directory(self.directory(index)) for index in range(3)],
@@ -39,7 +41,7 @@ class Machine:
         )
         format_drives(plan, FileOps())
         mark_formed(plan, FileOps())
-        return open_slots(
+        async with open_slots(
             plan,
             self.runtime,
             settings=self.settings,
@@ -47,7 +49,9 @@ class Machine:
             state=self.root,
             search_seconds=0.02,
             open_seconds=open_seconds,
-        )
+        ) as slots:
+            await slots.note_start()
+            yield slots
 
     def count(self, kind) -> int:
         return sum(isinstance(event, kind) for event in self.runtime.events)

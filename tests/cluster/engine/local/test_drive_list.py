@@ -17,7 +17,7 @@ from cluster.drive_lifecycle.start_plan import format_drives
 from cluster.engine.index.sqlite import CHECKSUM_VFS
 from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_system.file_ops import FileOps
-from cluster.engine.local.format import inspect_directory, store_fault
+from cluster.engine.local.format import inspect_directory
 from tests.support.drives.directories import FILES, form, plan_for
 
 NEW = DriveId(b"n" * 16)
@@ -88,15 +88,12 @@ def test_an_interruption_leaves_the_old_list_or_the_new_one(formed, ids, tmp_pat
             assert "storectl drive add" in again.left_out[0].detail
 
 
-def test_a_drive_that_was_away_gets_the_list_and_keeps_its_faults(formed, ids, empty):
+def test_a_drive_that_was_away_gets_the_list(formed, ids, empty):
     plan = plan_for(formed, ids)
-    failed = drives_of(plan)[5]
-    store_fault([formed[0]], failed, "fsync failed", FILES)
     plan = format_added_drive(plan, empty, NEW, formed[1:3], FILES)
     assert store_list(plan, formed[:1], FILES)
     form = inspect_directory(formed[0]).format
     assert [member.drive for member in form.members] == drives_of(plan)
-    assert [member.faulty for member in form.members if member.drive == failed] == ["fsync failed"]
     assert not store_list(plan, [empty.with_name("gone")], FILES)
 
 

@@ -9,7 +9,6 @@ from contextlib import suppress
 import attrs
 import pytest
 
-from cluster.drive_lifecycle.fault_marks import MARKS_FILE, FaultKind
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import DriveState
 from cluster.engine.index.rows import Batch
@@ -20,6 +19,8 @@ from cluster.engine.local.external_index.location import (
     has_external_index,
 )
 from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.standing.rule import Standing
+from cluster.state.directory import STANDING_FILE
 from tests.cluster.engine.local.failing_writes import ALL_ACTIVE, commit
 from tests.cluster.engine.local.slots import SETTINGS, Machine, until
 from tests.support.drives.index_moves import Crash, Interrupted, move, opened
@@ -120,9 +121,10 @@ async def test_a_stale_index_is_recognized_without_the_state_directory(tmp_path,
     async with machine.open() as slots:
         assert await commit(slots.drives[0])
     index.write_bytes(old)
-    (tmp_path / MARKS_FILE).unlink()
+    for witness in tmp_path.rglob(STANDING_FILE):
+        witness.unlink()
     async with machine.open() as slots:
-        assert slots.keepers[slots.drives[0].drive_id].fault is FaultKind.ROLLBACK
+        assert slots.keepers[slots.drives[0].drive_id].verdict.standing is Standing.ROLLED_BACK
 
 
 async def test_each_disk_has_its_own_errors(tmp_path, ssd):

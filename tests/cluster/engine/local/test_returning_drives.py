@@ -75,10 +75,10 @@ async def test_drives_return_after_transient_errors_even_across_a_restart(machin
         assert await outcomes(slots, first) == ["refused"]
         slots.pretend(first, InjectedDiskFault.NONE)
         await until(slots, "active", "faulty", "faulty")
-    assert FaultMarks(machine.root).get(others[0]).kind is FaultKind.IO_ERROR
+    assert FaultMarks(machine.root, print).get(others[0]).kind is FaultKind.IO_ERROR
     async with machine.open() as slots:
         await until(slots, *ALL_ACTIVE)
-        await until_true(lambda: not any(map(FaultMarks(machine.root).get, slots.by_id)))
+        await until_true(lambda: not any(map(FaultMarks(machine.root, print).get, slots.by_id)))
 
 
 async def test_a_drive_that_flaps_is_held_out_unless_it_is_needed_or_readmitted(machine):
@@ -173,4 +173,4 @@ async def test_a_faulty_drive_is_replaced_in_its_own_directory_and_by_nothing_el
         await slots.remove(old)
     async with machine.open() as slots:
         await until(slots, *ALL_ACTIVE)
-        assert FaultMarks(machine.root).get(old) is None
+        assert FaultMarks(machine.root, print).get(old) is None

@@ -27,7 +27,7 @@ async def test_damage_is_counted_and_repaired(machine):
 async def test_a_damaged_mark_does_not_let_a_drive_vote_without_its_index(machine):
     root = machine.directory(0)
     rot(root / "opened", bytes(32))
-    for path in [*root.glob("meta.db*"), machine.root / "drive-faults.json"]:
+    for path in [*root.glob("meta.db*"), *machine.root.rglob("standing")]:
         path.unlink()
     async with machine.open() as slots:
         assert slots.drives[0].state.value == "faulty"

@@ -17,7 +17,6 @@ from cluster.engine.local.format import (
     COPIES,
     DirectoryContent,
     inspect_directory,
-    store_fault,
     write_format,
 )
 from tests.support.drives.directories import FILES, form, plan_for
@@ -204,21 +203,6 @@ def test_a_first_start_that_was_interrupted_at_any_step_is_completed(tmp_path, i
         mark_formed(again, FILES)
         assert states(plan_for(paths, ids)) == ["active"] * 6
         assert all((path / "shards" / "ff").is_dir() for path in paths)
-
-
-def test_a_fault_is_recorded_on_the_other_drives(formed, ids):
-    failed = inspect_directory(formed[3]).format.drive
-    store_fault([path for path in formed if path != formed[3]], failed, "fsync failed", FILES)
-    plan = plan_for(formed, ids)
-    assert plan.slots[3].state is DriveState.FAULTY
-    assert "fsync failed" in plan.slots[3].reason
-
-
-def test_faults_recorded_on_different_drives_are_merged(formed, ids):
-    first, second = (inspect_directory(formed[n]).format.drive for n in (2, 3))
-    store_fault([formed[0]], first, "fsync failed", FILES)
-    store_fault([formed[1], formed[4]], second, "hung", FILES)
-    assert states(plan_for(formed, ids)) == ["active"] * 2 + ["faulty"] * 2 + ["active"] * 2
 
 
 def test_without_a_good_copy_the_directory_is_damaged_and_left_alone(formed, ids):

@@ -27,8 +27,12 @@ def test_an_unreadable_copy_of_the_layout_does_not_prevent_a_start():
     old = formed.layout()
     new = replace(old, epoch=2)
     copies = [b"SCLY", b"", encode_layout(old), encode_layout(new)]
-    drives = [SimpleNamespace(layout=SimpleNamespace(data=copy)) for copy in copies]
-    slots = SimpleNamespace(drives=[SimpleNamespace(layout=None), *drives])
+    drives = [
+        SimpleNamespace(layout=SimpleNamespace(data=copy, is_believed=True)) for copy in copies
+    ]
+    slots = SimpleNamespace(
+        drives=[SimpleNamespace(layout=None), *drives], witnesses=SimpleNamespace()
+    )
     plan = Plan(cluster=old.cluster, node=1, code="4+2", slots=(), forming=False, directories=())
     assert find_layout(plan, slots, None, Config()) == new
 

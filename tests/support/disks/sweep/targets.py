@@ -225,19 +225,18 @@ _PLACES = (
     Target("drive/opened", "opened"),
     Target("drive/whereabouts.json", "whereabouts.json"),
     Target("drive/meta.db-origin", "meta.db-origin", READ_FAULTS),
-    Target("drive/watermarks", "watermarks", READ_FAULTS),
+    Target("drive/standing", "standing", READ_FAULTS),
     Target("drive/key-share", "key-share"),
     Target("drive/ballast", "ballast", READ_FAULTS),
     Target("state/cluster.key", "cluster.key"),
     Target("state/root-credentials.json", "root-credentials.json"),
     Target("state/node.json", "node.json"),
-    Target("state/drive-faults.json", "drive-faults.json", pattern=b'"watermarks"'),
+    Target("state/standing", "standing", pattern=b"watermarks"),
     Target("state/state-mirror", "state-mirror/cluster.key", READ_FAULTS),
     Target("drive/node-key", "node-key", shape=CLUSTER),
     Target("state/authority.pem", "authority.pem", shape=CLUSTER),
     Target("state/node.pem", "node.pem", shape=CLUSTER),
     Target("state/node-key.pem", "node-key.pem", shape=CLUSTER),
-    Target("state/peer-watermarks", "peer-watermarks", shape=CLUSTER),
 )
 _PREFIXES = {ON_SSD: "ssd", SINGLE: "single", LAST_COPY: "last"}
 

@@ -35,8 +35,8 @@ _WRITE_SECONDS = 60  # within which a busy node has written every file that it w
 _START_SECONDS = 90
 _SCAN_SECONDS = 150  # for two passes of anti-entropy
 REPORTS = {
-    "DiskErrorCounted", "IndexRebuilt", "DriveNotOpened", "DriveSpaceChanged", "DriveTakenOut", "FaultMarksNotStored",
-    "PeerWatermarksUnusable", "ShardDamaged", "StateFileDamaged", "StateFileNotStored",
+    "DiskErrorCounted", "IndexRebuilt", "DriveNotOpened", "DriveSpaceChanged", "DriveTakenOut",
+    "ShardDamaged", "StateFileDamaged", "StateFileNotStored",
 }  # fmt: skip
 
 

@@ -5,13 +5,15 @@ import threading
 import time
 
 import pytest
+from msgspec.structs import replace
 
+from cluster.drive_lifecycle.drive_list import store_list
 from cluster.drive_lifecycle.start_plan import mark_formed
 from cluster.drives.drive import DriveState
 from cluster.engine.local.file_system import directory_calls
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.file_system.file_ops import FileOps
-from cluster.engine.local.format import inspect_directory, store_fault
+from cluster.engine.local.format import inspect_directory
 from tests.support.drives.directories import plan_for
 
 
@@ -82,12 +84,8 @@ def test_a_start_goes_on_without_a_directory_that_hangs(formed, hung, ids):
     mark_formed(plan, FileOps())
 
 
-def test_a_fault_is_recorded_although_one_of_the_recording_disks_hangs(formed, hung):
-    failed = inspect_directory(formed[0]).format.drive
-    assert store_fault(formed[1:], failed, "worn out", FileOps())
-    for directory in formed[2:]:
-        faulty = {
-            member.drive: member.faulty for member in inspect_directory(directory).format.members
-        }
-        assert faulty[failed] == "worn out"
-    assert not store_fault([hung], failed, "worn out", FileOps())
+def test_the_drive_list_is_stored_although_one_of_the_disks_hangs(formed, ids, hung):
+    plan = replace(plan_for(formed, ids), revision=1)
+    assert store_list(plan, formed[1:], FileOps())
+    assert {inspect_directory(directory).format.revision for directory in formed[2:]} == {1}
+    assert not store_list(plan, [hung], FileOps())
