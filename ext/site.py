@@ -163,6 +163,7 @@ class S3PortSite:
 
     core: Coordinator
     health: Health
+    check_serving: Callable[[], None]  # raises S3Error while the node serves no clients
     credentials: Credentials
     execute: AdminExecutor
     now: Callable[[], float]

@@ -131,6 +131,7 @@ class S3Service:
     `operations` are served in addition to s3.operations.S3_OPERATIONS. One with the name or the address of a built-in
     operation replaces it. With `sessions`, STS is served, too. `paths` take over the path-style requests whose paths
     begin with their keys, `services` the requests to `/` that are signed for their keys, and `hosts` whole host names.
+    `check_serving` raises S3Error while the node serves no clients.
     """
 
     def __init__(
@@ -148,7 +149,9 @@ class S3Service:
         services: Mapping[str, ClaimedPath] | None = None,
         hosts: Sequence[HostClaim] = (),
         front_pages: Sequence[FrontPage] = (),
+        check_serving: Callable[[], None] = lambda: None,
     ) -> None:
+        self._check_serving = check_serving
         self._front_pages = front_pages
         self._paths = paths or {}
         self._services = services or {}
@@ -257,6 +260,7 @@ class S3Service:
         for claim in self._hosts:
             if (handler := claim(head.host)) is not None:
                 self._settings.limits.address.check(address_group(head.remote), trio.current_time())
+                self._check_serving()
                 return await handler(head, trace, partial(self._run_anonymously, trace))
         domains = self._settings.base_domains
         if head.path.startswith(HEALTH_PREFIX) and host_bucket(head, domains) is None:
@@ -272,6 +276,7 @@ class S3Service:
         if head.path == b"/" and (page := self._find_front_page(head)) is not None:
             return page
         if self._sts and is_sts_request(head) and host_bucket(head, domains) is None:
+            self._check_serving()
             answer = self._services.get(signed_service(head), self._sts.answer)
             return await answer(head, body, trace)
         sent = head
@@ -279,6 +284,7 @@ class S3Service:
         trace.headers = head.headers
         route = self._router.route(head, domains)
         trace.route = route
+        self._check_serving()
         if route.operation == PREFLIGHT:
             return await self._cors.answer_preflight(head, route.bucket)
         if route.operation == POST_OBJECT:
@@ -292,6 +298,7 @@ class S3Service:
         self._settings.limits.address.check(address_group(head.remote), trio.current_time())
         route = self._router.route(head)
         trace.route = route
+        self._check_serving()
         identity = await identify()
         if route.operation in {PREFLIGHT, POST_OBJECT}:
             raise S3Error("NotImplemented", "Only the S3 port serves forms and preflight requests.")

@@ -1,6 +1,5 @@
 """The commands of `storectl cluster` that back up the cluster's secrets, restore them, or replace lost ones."""
 
-import copy
 import io
 import math
 import os
@@ -206,21 +205,7 @@ def _print_replaced_keys(done: dict[str, Any]) -> None:
         print("These secrets are not shown again: give each to its user.")
 
 
-def _hidden_alias(command: click.Command) -> click.Command:
-    alias = copy.copy(command)
-    alias.name = f"{command.name}-key"
-    alias.hidden = True
-    return alias
-
-
-BACKUP_COMMANDS = (
-    backup,
-    restore,
-    new_authority,
-    replace_key,
-    _hidden_alias(backup),
-    _hidden_alias(restore),
-)
+BACKUP_COMMANDS = (backup, restore, new_authority, replace_key)
 
 
 def read_backup(file: Path, passphrase_file: Path | None) -> "Backup":

@@ -15,7 +15,7 @@ from cli.client import call_node
 from cli.commands.backup import BACKUP_COMMANDS
 from cli.commands.fork import fork, promote
 from cli.commands.options import CONFIG_FILE, JSON, STATE, YES, confirm
-from cli.commands.recovery import recover, resume_collection
+from cli.commands.recovery import RECOVERY_COMMANDS
 from cli.commands.rotation import rotate, secrets
 from cli.exits import fail
 from cli.output.console import paragraph, print_warning, show, table
@@ -36,7 +36,7 @@ _WATCH_SECONDS = 2.0
 
 @click.group(
     "cluster",
-    commands=[*BACKUP_COMMANDS, recover, resume_collection, fork, promote, rotate, secrets],
+    commands=[*BACKUP_COMMANDS, *RECOVERY_COMMANDS, fork, promote, rotate, secrets],
 )
 def cluster_group() -> None:
     """Show the state of the cluster, back it up, restore or fork it, rotate its secrets, and finish an upgrade."""

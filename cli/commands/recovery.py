@@ -1,4 +1,4 @@
-"""Commands for a cluster that has permanently lost its quorum: force a recovery, and resume garbage collection."""
+"""Commands for a cluster without a write quorum: serve reads, force a recovery, and resume garbage collection."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -35,6 +35,30 @@ _VERDICTS = {
     ),
 }
 _MAY_UNDO = {"none": "nothing", "deletions": "deletions", "writes": "writes and deletions"}
+
+
+@click.command("serve-reads")
+@STATE
+@JSON
+def serve_reads(*, state: Path | None, as_json: bool) -> None:
+    """Serve reads after a start without a write quorum.
+
+    This gives up nothing, and applies to the nodes that are up, until they stop. If the missing drives have ever served
+    without the present ones, clients get outdated and deleted objects.
+    """
+    nodes = call_node(state, api.ServeReads())
+    show(nodes, _show_serving, as_json=as_json)
+    if nodes.waiting:
+        fail("not all nodes that are up can serve reads", exits.UNAVAILABLE)
+
+
+def _show_serving(nodes: api.ServingNodes) -> None:
+    for name in nodes.serving:
+        paragraph(f"Node {name} serves reads until it stops.")
+    for name, reason in nodes.waiting.items():
+        paragraph(f"Node {name} does not serve yet, because {reason}")
+    for name in nodes.unreachable:
+        paragraph(f"Node {name} was not reached.")
 
 
 @click.command("recover")
@@ -88,6 +112,9 @@ def resume_collection(*, state: Path | None, as_json: bool) -> None:
     """
     done = asdict(call_node(state, api.ResumeGarbageCollection()))
     show(done | {"outcome": "resumed"}, _show_outcome, as_json=as_json)
+
+
+RECOVERY_COMMANDS = (serve_reads, recover, resume_collection)
 
 
 def _list_undecodable(

@@ -21,6 +21,7 @@ from cluster.access.key_custody import KeyCustody
 from cluster.base.supervision import keep_running
 from cluster.node.coordinator import Coordinator
 from cluster.node.preparation import find_state_directory
+from cluster.node.waits import NodeWaits
 from cluster.objects.import_state import read_imported_buckets
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import StateDirectory
@@ -33,6 +34,7 @@ from ext.identity.token_service import NodeSessionIssuer
 from ext.site import AdminExecutor, ListenerSite, S3PortSite
 from s3.delegation import DelegatedS3
 from s3.dialect import S3Dialect
+from s3.errors import S3Error
 from s3.http.certificate import Certificate
 from s3.http.certificate_files import PASSWORD_VARIABLE, PemFiles
 from s3.http.health import Health
@@ -56,7 +58,7 @@ class FrontEnd:
         core: Coordinator,
         *,
         health: Health,
-        refusal: Callable[[], str],
+        refusal: Callable[[], NodeWaits | None],
         certificate: Certificate | None,
         runtime: SystemRuntime,
         log: Log,
@@ -77,10 +79,12 @@ class FrontEnd:
         self._max_connections = files_for_clients(own_drives)
         extensions = list(extensions)
         context = _make_context(config, core, runtime, extensions, Shares(shared.worker_bytes))
-        credentials = Authenticator(core, refusal=refusal)
+        check_serving = partial(_check_serving, refusal)
+        credentials = Authenticator(core, check_serving=check_serving)
         self._site = S3PortSite(
             core=core,
             health=health,
+            check_serving=check_serving,
             credentials=credentials,
             execute=execute,
             now=runtime.now,
@@ -207,6 +211,14 @@ def _make_context(
     )
 
 
+def _check_serving(refusal: Callable[[], NodeWaits | None]) -> None:
+    """Raises S3Error if the node serves no clients."""
+    if (waits := refusal()) is not None:
+        message = f"This node is waiting for {waits.what}."
+        headers = ((b"Retry-After", b"5"),)
+        raise S3Error("ServiceUnavailable", message, headers=headers, reason=str(waits))
+
+
 def _make_service(
     site: S3PortSite,
     credentials: Authenticator,
@@ -227,6 +239,7 @@ def _make_service(
         credentials=credentials,
         sessions=sessions,
         health=site.health,
+        check_serving=site.check_serving,
         rng=random.Random(site.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
         emit=site.emit,
         operations=list_s3_operations(extensions),

@@ -356,7 +356,7 @@ class GatewayPool:
         return ProcessState(
             config=self._encoded_config,
             reloads=self._reloads,
-            refusal=node.describe_refusal(),
+            refusal=node.find_refusal(),
             takes_clients=self.demand.is_high and gateway.is_introduced,
             is_restart=gateway.is_restart,
             is_stopping=self._is_stopping or gateway.is_dismissed,

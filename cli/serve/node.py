@@ -434,7 +434,7 @@ class _Running:
             self._config,
             node.core,
             health=NodeHealth(node),
-            refusal=node.describe_refusal,
+            refusal=node.find_refusal,
             certificate=self._certificate,
             runtime=self._runtime,
             log=self._log,

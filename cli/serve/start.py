@@ -52,7 +52,8 @@ from cluster.node.preparation import (
     find_state_directory,
     open_state_directory,
 )
-from cluster.node.running import RETRY_SECONDS, NodeWaits
+from cluster.node.running import RETRY_SECONDS
+from cluster.node.waits import NodeWaits
 from cluster.offline.level_check import check_store_level
 from cluster.state.config import (
     Config,

@@ -121,7 +121,7 @@ class AdminContext:
     async def ask_nodes(
         self, request: AdminRequest[_R], answer_here: Callable[[], Awaitable[_R]], *, only: str = ""
     ) -> tuple[dict[str, _R], list[str]]:
-        """Collects each node's own answer to a forwardable read. Call it from the handler of that request.
+        """Collects each node's own answer to a forwardable request. Call it from the handler of that request.
 
         A request that was forwarded gets only this node's answer. `only` restricts the question to the named node or
         machine. Raises NotFoundError if there is none, and what `answer_here` raises.

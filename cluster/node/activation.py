@@ -10,13 +10,16 @@ from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.start_plan import mark_formed
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.layout.members import EXCLUDED
+from cluster.layout.partitions import SYSTEM
+from cluster.layout.position_set import PositionSet
+from cluster.layout.votes import voters_of
 from cluster.node.initial_layout import agree_on_layout
 from cluster.node.join.admission import Admission, forget_admission
 from cluster.node.join.token_uses import add_uses
 from cluster.node.preparation import write_node_record
 from cluster.node.recovery_advice import TwoNodeCluster, warn_of_two_machines
 from cluster.node.restored_copy import finish_restore, wait_for_journal
-from cluster.node.running import RETRY_SECONDS, Node
+from cluster.node.running import RETRY_SECONDS, Node, UnconfirmedStartError
 from cluster.state.directory import StateDirectory
 
 _FIRST_RETRY_SECONDS = 0.05
@@ -31,7 +34,7 @@ class RegistrationLate(msgspec.Struct, frozen=True):
 
 
 class Activation(msgspec.Struct, frozen=True):
-    """The last step of startup. It needs a quorum of drives, and is retried until there is one."""
+    """The last step of startup. It needs a write quorum of drives, and is retried until there is one."""
 
     node: Node
     state: StateDirectory
@@ -71,6 +74,7 @@ class Activation(msgspec.Struct, frozen=True):
         await agree_on_layout(node.core, node.plan, is_first=is_first)
         has_peers = len(node.layout.nodes) > 1
         await node.keyring.open(may_make=is_first, has_peers=has_peers)
+        self._require_confirmation()
         if self.admission is not None and self.admission.uses:
             # Record the join tokens that were used before the cluster could store anything.
             await add_uses(node.registers, self.admission.uses)
@@ -88,6 +92,19 @@ class Activation(msgspec.Struct, frozen=True):
             self.runtime.emit(TwoNodeCluster(warning))
         node.end_waiting()
         node.core.gateways.wake()
+
+    def _require_confirmation(self) -> None:
+        """Raises UnconfirmedStartError until the system set has had a write quorum, or the operator allows reads.
+
+        Half of the drives are a read quorum, but a forced recovery may have let the other half go on without them.
+        """
+        node = self.node
+        members = node.registers.members_of(SYSTEM)
+        unable = members.unable()
+        if not node.is_confirmed and members.electorate.cannot_accept(unable):
+            refs = voters_of(node.layout, SYSTEM).refs
+            raise UnconfirmedStartError([refs[index] for index in PositionSet(unable)], node.layout)
+        node.is_confirmed = True
 
     def _record_start(self, *, is_key_unused: bool) -> None:
         """Records in the state directory and on the drives that a start has finished. Blocking."""

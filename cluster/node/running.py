@@ -4,7 +4,6 @@ import math
 from collections.abc import Callable, Sequence
 from typing import Literal, Protocol
 
-import msgspec
 import trio
 
 from cluster.access.credentials import AccessKeyLookup
@@ -25,7 +24,8 @@ from cluster.drive_lifecycle.start_plan import Plan
 from cluster.drives.drive import Drive
 from cluster.layout.document import Layout, describe_partition
 from cluster.layout.members import EXCLUDED, NOT_A_MEMBER, REMOVED
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.names import node_names
+from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.node.copies.guard import CopyGuard
 from cluster.node.copies.refusal import find_refusal
 from cluster.node.copies.suspicion import CopySuspicion
@@ -38,12 +38,14 @@ from cluster.node.recent_writes import RecentWrites
 from cluster.node.restored_copy import RecoveredFromCopy
 from cluster.node.rotation import SecretRotation
 from cluster.node.state_disk import StateDisk
+from cluster.node.waits import NodeWaits
 from cluster.state.secrets import KeyPair
 from cluster.topology.tolerance import can_store_body
 
 RETRY_SECONDS = 1.0  # the longest delay between attempts to finish startup
 IMPORTING = "importing the data of MinIO"
 _SHARES_RETRY_SECONDS = 60.0
+_SERVE_READS = "storectl cluster serve-reads"
 _LACKS_KEY = (
     "it serves no client, because it cannot get the master key, and its log says why. Until it can, the checks before "
     "a stop count its drives as out of service"
@@ -54,11 +56,20 @@ _SALVAGE = (
 )
 
 
-class NodeWaits(msgspec.Struct, frozen=True):
-    """Event: the node cannot serve clients yet. It answers 503 and keeps retrying."""
+class UnconfirmedStartError(UnavailableError):
+    """The drives that answer can be read, but are too few to show that the store has not gone on without them."""
 
-    what: str  # what the node is waiting for
-    reason: str
+    def __init__(self, missing: Sequence[DriveRef], layout: Layout) -> None:
+        self.drives = ", ".join(ref.drive.hex()[:8] for ref in missing)
+        names = node_names(layout.nodes)
+        listed = ", ".join(
+            f"drive {ref.drive.hex()[:8]} of node {names[ref.node]}" for ref in missing
+        )
+        super().__init__(
+            "there has been no write quorum since this node started, so it cannot tell whether its data is current. "
+            f"Bring back {listed}. If the store has never run without the drives that are here, `{_SERVE_READS}` "
+            "serves reads meanwhile, and gives up nothing"
+        )
 
 
 class RunningImport(Protocol):
@@ -101,6 +112,7 @@ class Node:
         self.copy_guard = copy_guard
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
+        self.is_confirmed = False  # a write quorum or the operator vouches for this start's drives
         core.stop_gate.lacks_key = True  # the first attempt to get it can take seconds
         self.readiness_veto = ""  # why an extension wants the node to serve without being ready
         self.restored_copy: RecoveredFromCopy | None = None  # if this start has found a live copy
@@ -217,6 +229,8 @@ class Node:
                     error = ConfigError(_SALVAGE)
             case QuorumError():
                 what = "drives: too few answer to read the layout and the keys"
+            case UnconfirmedStartError():
+                what = f"drives ({error.drives}), or for `{_SERVE_READS}`"
             case KeyServerError():
                 what = "the key server"
             case SealedError():
@@ -236,6 +250,12 @@ class Node:
         """Records that the start has finished."""
         self._note_key(is_lacking=False)
         self.waits = None
+
+    async def wait_started(self) -> None:
+        """Gives a start that has just been unblocked the time for its next attempts."""
+        with trio.move_on_after(3 * RETRY_SECONDS):
+            while self.waits is not None:  # noqa: ASYNC110 - rare and brief
+                await trio.sleep(RETRY_SECONDS / 20)
 
     def _note_key(self, *, is_lacking: bool) -> None:
         """Lets the other nodes know whether this one waits for its master key."""
@@ -261,13 +281,11 @@ class Node:
             "make sure that the backup is not older than the last rotation before you give up other nodes"
         )
 
-    def describe_refusal(self) -> str:
-        """Returns why all requests get 503, for the log, or an empty string if they are served."""
+    def find_refusal(self) -> NodeWaits | None:
+        """Returns why all requests get 503, or None if they are served."""
         if self.copy_refusal:
-            return self.copy_refusal
-        if self.waits is not None:
-            return f"the node waits for {self.waits.what}: {self.waits.reason}"
-        return ""
+            return NodeWaits("the operator: this node is a copy", self.copy_refusal)
+        return self.waits
 
     def describe_absence(self) -> str:
         """Returns why this node itself serves nothing, or an empty string if it serves. The text is public."""
@@ -301,7 +319,7 @@ class Node:
         before = self.copy_refusal
         self.copy_refusal = find_refusal(self.core, before)
         if self.copy_refusal and not before:
-            self._emit(NodeWaits("the operator: this node is a copy", self.copy_refusal))
+            self._emit(self.find_refusal())
 
     async def remember_exclusion(self) -> None:
         """Waits until a peer has excluded this node, and then keeps it from serving after a start without peers."""

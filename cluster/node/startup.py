@@ -46,11 +46,12 @@ from cluster.node.preparation import (
     prepare_drives,
 )
 from cluster.node.rotation import fetch_master_keys
-from cluster.node.running import Node, NodeWaits
+from cluster.node.running import Node
 from cluster.node.services import list_services
 from cluster.node.settings import core_settings, drive_settings
 from cluster.node.state_disk import StateDisk
 from cluster.node.state_scrub import StateScrub
+from cluster.node.waits import NodeWaits
 from cluster.objects.write_counts import WriteCounts
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import CLOCK_JUMP_FILE, StateDirectory

@@ -98,7 +98,7 @@ class WebAuthenticator:
         without_quorum: bool,
     ) -> tuple[NodeCredential | None, bool]:
         """Looks a credential up, and returns whether a quorum has answered. Raises AdminError (503)."""
-        problem = self._node.describe_refusal()
+        problem = str(self._node.find_refusal() or "")
         try:
             if not problem:
                 return await by_quorum(), True

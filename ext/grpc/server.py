@@ -195,6 +195,7 @@ class GrpcServer:
     async def _authenticate(self, call: GrpcCall) -> GrpcExchange:
         """Checks the token before any message is read. Raises S3Error, HeadError or ClusterError."""
         site = self._site
+        site.port.check_serving()
         limits = site.limits()
         s3 = site.port.find_s3()
         head = limits.proxies.resolve(

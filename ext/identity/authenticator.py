@@ -60,12 +60,12 @@ class Authenticator:
         self,
         core: Coordinator,
         *,
-        refusal: Callable[[], str] = str,
+        check_serving: Callable[[], None] = lambda: None,
         outage_actions: Iterable[str] = (),
     ) -> None:
-        """`refusal` returns why all requests get 503, if they do. `outage_actions` need no quorum."""
+        """`check_serving` raises S3Error while all requests get 503. `outage_actions` need no quorum."""
         self._core = core
-        self._refusal = refusal
+        self._check_serving = check_serving
         self._outage_actions = tuple(outage_actions)
         self._known: SizedCache[str, NodeCredential] = SizedCache(8 * MIB)  # by access key
         self._judged_second = 0  # see `_find_lag_ms`
@@ -77,8 +77,7 @@ class Authenticator:
         self, access_key: str, token: str = "", *, has_begun: bool = False
     ) -> NodeCredential | None:
         """See Credentials."""
-        if reason := self._refusal():
-            raise S3Error("ServiceUnavailable", headers=((b"Retry-After", b"5"),), reason=reason)
+        self._check_serving()
         session = self._check_token(access_key, token, has_begun=has_begun) if token else None
         holder = await self._core.credentials.find(session or access_key)
         return self._credential(access_key, holder, session, token)

@@ -51,12 +51,6 @@ def test_without_a_terminal_the_other_ways_to_give_a_passphrase_are_named(
     assert not backup.exists()
 
 
-@pytest.mark.parametrize("name", ["backup", "restore"])
-def test_the_former_names_work_and_are_not_listed(name):
-    assert CliRunner().invoke(main, ["cluster", f"{name}-key", "--help"]).exit_code == 0
-    assert f"{name}-key" not in CliRunner().invoke(main, ["cluster", "--help"]).stdout
-
-
 def test_a_backup_opens_with_its_passphrase_alone(state, monkeypatch):
     monkeypatch.setattr("cluster.state.backup._cipher", cache(_cipher))  # scrypt is slow
     backup = collect_backup(state, NOW_MS)

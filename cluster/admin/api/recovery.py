@@ -1,4 +1,4 @@
-"""Messages about the forced recovery of a cluster that has permanently lost a quorum (ADR 21)."""
+"""Messages about a cluster without a write quorum: serving reads, and the forced recovery (ADR 21)."""
 
 from typing import Annotated, Literal
 
@@ -6,6 +6,21 @@ import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse
 from cluster.admin.api.layout import DriveLocation
+
+
+class ServingNodes(AdminResponse, frozen=True):
+    """The nodes by their names, and whether they serve reads."""
+
+    serving: list[str]
+    waiting: dict[str, str]  # with the reasons
+    unreachable: list[str]
+
+
+class ServeReads(AdminRequest[ServingNodes], frozen=True):
+    """Lets the nodes that are up serve reads until they stop, although they have started without a write quorum."""
+
+    route = "POST /recovery/serve-reads"
+    is_forwardable = True
 
 
 class AbandonedNode(AdminResponse, frozen=True):

@@ -1,4 +1,4 @@
-"""Handles the operations of a forced recovery."""
+"""Handles the operations for a cluster without a write quorum: serving reads, and the forced recovery."""
 
 from collections.abc import Mapping
 from functools import partial
@@ -16,7 +16,7 @@ from cluster.healing.gc.lost_referrers import restore_referrers
 from cluster.healing.repair.undecodable import Survey, Undecodable
 from cluster.healing.settings import span_of
 from cluster.layout.document import Layout
-from cluster.layout.names import node_names
+from cluster.layout.names import name_of, node_names
 from cluster.layout.partitions import SYSTEM, KeySpace
 from cluster.layout.position_set import PositionSet
 from cluster.layout.votes import voters_of
@@ -34,6 +34,23 @@ from cluster.topology.changes.forced_recovery import (
 # A page of undecodable objects ends at whichever of these limits it reaches first.
 _PAGE_SECONDS = 5.0
 _PAGE_OBJECTS = 1000
+
+
+async def _serve_reads(context: AdminContext, request: api.ServeReads) -> api.ServingNodes:
+    node = context.node
+
+    async def confirm() -> api.ServingNodes:
+        node.is_confirmed = True
+        await node.wait_started()
+        name = name_of(node.layout, node.core.me)
+        if refusal := node.find_refusal():
+            return api.ServingNodes([], {name: str(refusal)}, [])
+        return api.ServingNodes([name], {}, [])
+
+    answers, unreachable = await context.ask_nodes(request, confirm)
+    serving = [name for answer in answers.values() for name in answer.serving]
+    waiting = {name: why for answer in answers.values() for name, why in answer.waiting.items()}
+    return api.ServingNodes(serving, waiting, unreachable)
 
 
 async def _plan(context: AdminContext, _: api.PlanRecovery) -> api.RecoveryPlan | None:
@@ -160,6 +177,7 @@ async def _list_undecodable(
 
 async def _force(context: AdminContext, request: api.ForceRecovery) -> api.RecoverySteps:
     await force_recovery(context.node.core, await _plan_again(context.node, request.survivors))
+    await context.node.wait_started()
     return _describe_steps(context.node.layout)
 
 
@@ -184,6 +202,7 @@ def _describe_steps(layout: Layout) -> api.RecoverySteps:
 
 
 RECOVERY_OPERATIONS = (
+    AdminOperation(api.ServeReads, _serve_reads),
     AdminOperation(api.PlanRecovery, _plan),
     AdminOperation(api.ListUndecodableObjects, _list_undecodable),
     AdminOperation(api.ForceRecovery, _force),

@@ -16,6 +16,7 @@ from cluster.base.ids import DataId, DriveId, NodeId
 from cluster.drives.drive import DriveState
 from cluster.erasure.shard_format import ShardHeader
 from cluster.membership.addresses import NodeAddress
+from cluster.node.waits import NodeWaits
 from cluster.objects.stop_notices import NoticeCopy
 from cluster.rpc.node import PeerView
 from cluster.state.secrets import MasterKeys
@@ -46,7 +47,7 @@ class ProcessState:
 
     config: bytes  # the current settings, as MessagePack
     reloads: int  # how often SIGHUP has reloaded them
-    refusal: str  # why all requests get 503; empty if they are served
+    refusal: NodeWaits | None  # why all requests get 503; None if they are served
     takes_clients: bool  # the node's load needs this gateway
     is_restart: bool  # it replaces a gateway that has died
     is_stopping: bool  # it is to exit

@@ -63,6 +63,9 @@ def test_the_old_disk_waits_for_the_current_one(node, is_replaced):
     node.kill()
     mount(node, 1)
     node.start()
+    if is_replaced:  # the old disk is still in the place of the new one
+        assert ask(node, "GET", "/data/deleted")[0] == 503
+        json_output(node, "cluster", "serve-reads")
     assert ask(node, "GET", "/data/deleted")[0] == 404
 
 

@@ -41,6 +41,7 @@ def test_large_objects_stay_readable_and_no_file_is_rewritten(tmp_path, lost):
         node.start()
         if len(lost) == 3:
             block_until(lambda: "3 of 6" in node.storectl("cluster", "status").stdout)
+            json_output(node, "cluster", "serve-reads")
             check(node)
             recovery = node.storectl("cluster", "recover", "--old-members-stopped")
             assert "Every object that the survivors know of can be decoded" in recovery.stdout

@@ -118,6 +118,7 @@ class Trial:
                 block_until(lambda: self._has_started() or not store.is_running(), _START_SECONDS)
             with self._observing(Finding.INTERRUPTED):
                 block_until((node.state / "endpoint.json").exists, 15)
+                node.storectl("cluster", "serve-reads")  # it fails while the drive is out
                 self._specimen.read()
             with contextlib.suppress(
                 AdminError, AssertionError, OSError
