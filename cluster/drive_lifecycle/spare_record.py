@@ -94,7 +94,8 @@ class SpareRecord(msgspec.Struct, frozen=True):
                     raise ConfigError(
                         f"this node has no drives, but the node at {self.peer_listen} belongs to cluster "
                         f"{record.cluster.hex()[:8]}, and had its drives at "
-                        f"{', '.join(map(str, record.drives.values()))}: check the paths, and mount the disks. To "
+                        f"{', '.join(map(str, record.drives.values()))}: check the paths, and mount the disks. If "
+                        "they are lost, and the cluster has other nodes, give it all other nodes as --seed. To "
                         f"form a new, empty store instead, first remove {file.parent}"
                     )
 

@@ -36,6 +36,7 @@ from cluster.node.drives import NodeDrives
 from cluster.node.initial_layout import find_layout
 from cluster.node.join.admission import Admission, StartOptions
 from cluster.node.join.first_start import enter_cluster
+from cluster.node.join.known_peers import remember_peers
 from cluster.node.join.lost_volumes import LostVolumes
 from cluster.node.join.member import ClusterMember, PeerPort, open_peer_port
 from cluster.node.join.peer_watermarks import PeerWatermarks
@@ -306,6 +307,8 @@ async def _activate(start: _Start, node: Node, nursery: trio.Nursery) -> None:
     """Tries once to finish the start, and starts the node's services. One of them retries if that was too early."""
     await _meet_peers(start, node, nursery)
     services = list_services(node, start.config)
+    if start.options.has_lone_seed and node.core.addresses.own in start.options.seeds:
+        services["addresses of peers"] = partial(remember_peers, node.core, start.spare.path)
     activation = Activation(
         node, start.state, start.runtime, start.files, start.options.bootstrap, start.admission
     )

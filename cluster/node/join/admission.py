@@ -113,6 +113,11 @@ class StartOptions:
         return self.join.seeds if self.join is not None else ()
 
     @property
+    def has_lone_seed(self) -> bool:
+        """Whether there is only one seed, which need not be the only node."""
+        return len(self.seeds) == 1 and not self.lists_all_nodes
+
+    @property
     def secret(self) -> ClusterSecret | None:
         """The cluster secret, if the operator has given one."""
         return self.join.secret if self.join is not None else None

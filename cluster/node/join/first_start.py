@@ -31,6 +31,7 @@ from cluster.node.join.admission import (
 from cluster.node.join.bootstrap import ClusterBootstrap, NoMembers
 from cluster.node.join.client import request_join, try_tokens
 from cluster.node.join.discovery import FormCluster, digest_seeds
+from cluster.node.join.known_peers import recall_seeds
 from cluster.node.join.lost_volumes import LostVolumes, SuccessionRefusedError
 from cluster.node.join.messages import PROTOCOL, JoinAccepted, JoinRequest
 from cluster.node.join.peer_identity import (
@@ -92,8 +93,9 @@ async def enter_cluster(
     was_joining = state.is_joining and not options.bootstrap
     if known is not None or not (options.wants_peers or was_joining):
         return known
+    seeds = await runtime.offload(partial(recall_seeds, options, spare.path))
     if options.secret is not None:
-        volumes = LostVolumes(config, options.seeds, options.secret, state, runtime)
+        volumes = LostVolumes(config, seeds, options.secret, state, runtime)
         await volumes.give_up_identity()
     clusters = await runtime.offload(partial(find_clusters, config, state, options.bootstrap))
     if clusters:
@@ -133,8 +135,9 @@ async def _form_or_join(
     assert options.secret is not None
     peer_address(config)  # fails early for an address that other nodes could not dial
     key = await runtime.offload(partial(read_key, state.path))
-    survey = SeedSurvey(options.seeds, options.secret, key, runtime)
-    volumes = LostVolumes(config, options.seeds, options.secret, state, runtime)
+    seeds = await runtime.offload(partial(recall_seeds, options, spare.path))
+    survey = SeedSurvey(seeds, options.secret, key, runtime)
+    volumes = LostVolumes(config, seeds, options.secret, state, runtime)
     me = node_of(request_fingerprint(make_request(key)))
     while True:
         decision = await survey.wait_for_decision(config.peer_listen, volumes.report)
@@ -165,7 +168,7 @@ async def _form_or_join(
 
 def _refuse_lone_seed(options: StartOptions) -> None:
     """Raises ConfigError if the node is its own only seed, and so has nobody who could tell it that it is not new."""
-    if len(options.seeds) == 1 and not options.lists_all_nodes:
+    if options.has_lone_seed:
         raise ConfigError(
             f"this node has no drives, and is its own only seed. It does not form a store, because {MAY_BE_MEMBER}. "
             "For a new store of one node, start it once with --bootstrap 1 in place of the seed and the secret"

@@ -49,6 +49,27 @@ def test_a_first_seed_that_has_lost_its_volumes_never_forms_a_second_cluster(nod
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("keeps_state", [False, True])
+def test_a_node_that_is_its_own_only_seed_finds_its_peers_again(nodes, tmp_path, keeps_state):
+    first, second, third, _ = nodes
+    first.settings["XDG_STATE_HOME"] = str(tmp_path / "home")
+    for node in first, second, third:
+        node.start(wait=False)
+    cluster = wait_for_one_cluster(first, second, third)
+    first.stop()
+    first.arguments = first.arguments[:3]
+    first.start()
+    block_until(lambda: list(tmp_path.glob("home/storectl/*/peers")))
+    first.wait_caught_up()
+    first.kill()
+    for directory in first.drive(1), first.drive(2), *[first.state] * (not keeps_state):
+        shutil.rmtree(directory)
+    first.settings["STORECTL_NODE_REPLACE_VOLUMES"] = "mounted"
+    first.start(wait=False)
+    assert wait_for_one_cluster(first, second, third) == cluster
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("order", list(itertools.permutations(range(3))), ids=str)
 def test_the_seeds_may_start_in_any_order_and_a_further_node_waits_for_them(nodes, order):
     for number in 3, *order[:2]:
