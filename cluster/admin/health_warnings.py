@@ -237,9 +237,12 @@ def _advise_on_new_disks(core: Core, absent: NodeEntry) -> str:
     is_address_taken = any(
         entry.address == absent.address and core.is_up(entry.node) for entry in core.layout.nodes
     )
-    if not absent.mounts or is_address_taken:
+    if not absent.mount_depths or is_address_taken:
         return ""
-    return "If all its disks are new, start it once with STORECTL_NODE_REPLACE_VOLUMES=mounted. "
+    return (
+        "If all its disks are new, start it once with STORECTL_NODE_REPLACE_VOLUMES=mounted, and with another node "
+        "among its seeds. "
+    )
 
 
 def _is_refusing(peer: RemoteNode) -> bool:

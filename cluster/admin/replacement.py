@@ -24,6 +24,7 @@ from cluster.drives.drive import ANSWERING, DriveState
 from cluster.layout.document import Layout
 from cluster.layout.members import DriveEntry
 from cluster.layout.partitions import SYSTEM, DriveRef
+from cluster.node.mounts import require_mounted
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
 from cluster.topology.changes.drive_list import is_retiring, replace_everywhere
@@ -154,6 +155,8 @@ async def _check_directory(
     """Raises ConfigError unless a directory can become the new drive. Returns whether it is that of the failed one."""
     renews_index = await node.node_drives.check_directory(directory, failed.ref.drive)
     await _check_size(node, directory, failed)
+    if not force and checks_mount:
+        await require_mounted(node.core, directory)
     if not force and not renews_index:
         await node.node_drives.check_index_disks(directory)
         if checks_mount:

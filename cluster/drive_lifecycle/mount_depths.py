@@ -9,6 +9,8 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path, PurePath
 
+from msgspec.structs import astuple
+
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.file_system.mount_table import Mount, find_mount, read_mounts
 from cluster.layout.members import MountDepth
@@ -49,6 +51,18 @@ def select_depths(depths: MountDepths, paths: Iterable[Path]) -> dict[str, Mount
 def find_unrecorded(locations: Iterable[DriveLocation], before: MountDepths) -> list[DriveLocation]:
     """Returns the locations at which the node is not known to have had a drive. A URL is never recorded. Pure."""
     return [location for location in locations if _name(location) not in before]
+
+
+def find_unmounted(paths: Iterable[Path], before: MountDepths, now: MountDepths) -> list[Path]:
+    """Returns the directories that lie deeper in their file system than they did, and so have lost a mount. Pure."""
+
+    def is_deeper(name: str) -> bool:
+        if name not in before or name not in now:
+            return False
+        depths = zip(astuple(now[name]), astuple(before[name]), strict=True)
+        return any(present > former for present, former in depths)
+
+    return [path for path in paths if is_deeper(_name(path))]
 
 
 def describe_unmounted(paths: Iterable[Path], before: MountDepths, now: MountDepths) -> str:

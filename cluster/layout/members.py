@@ -29,6 +29,9 @@ class MountDepth(msgspec.Struct, frozen=True, array_like=True):
     below_root: int
 
 
+WITHOUT_SECRET = ("", MountDepth(0, 0))  # among the mounts of a node that has no cluster secret
+
+
 class NodeEntry(msgspec.Struct, frozen=True, array_like=True):
     """A member of the cluster."""
 
@@ -44,12 +47,12 @@ class NodeEntry(msgspec.Struct, frozen=True, array_like=True):
     zone: str = ""  # the failure domain above the machine, such as a rack
     in_maintenance: bool = False  # its drives are not rebuilt, however long it is away
     successor: NodeId | None = None  # the node that has joined in its place (ADR 112)
-    mounts: tuple[tuple[str, MountDepth], ...] = ()  # by path, if it has a cluster secret
+    mounts: tuple[tuple[str, MountDepth], ...] = ()  # by path; see WITHOUT_SECRET
 
     @property
     def mount_depths(self) -> dict[str, MountDepth]:
-        """The field `mounts`, as a mapping."""
-        return dict(self.mounts)
+        """The depths by which the node's lost volumes are replaced. There are none without a cluster secret."""
+        return {} if WITHOUT_SECRET in self.mounts else dict(self.mounts)
 
     def pinned_key(self, authority: bytes) -> bytes:
         """Returns the fingerprint of the only key accepted for the node under this CA, or b"" if any key is.

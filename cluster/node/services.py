@@ -5,6 +5,7 @@ from functools import partial
 
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.key_deletion import delete_due_keys
+from cluster.node.mounts import DriveMounts
 from cluster.node.running import Node
 from cluster.state.config import Config
 
@@ -14,6 +15,7 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
     core = node.core
     member = node.member
     recorded = node.entry_recorded
+    mounts = DriveMounts(core, node.slots)
 
     def is_serving() -> bool:
         return not node.describe_absence()
@@ -26,6 +28,7 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
         "deletion of encryption keys": partial(
             delete_due_keys, core, lambda: is_serving() and node.is_assigned(0)
         ),
+        "mounts of drives": mounts.watch,
         "retired drives": node.node_drives.follow_layout,
         "disk of the state directory": partial(node.state_disk.follow, node.node_drives),
         "scrub of the state directory": partial(node.state_disk.scrub.run, core.background.switch),
@@ -35,12 +38,17 @@ def list_services(node: Node, config: Config) -> dict[str, Callable[[], Awaitabl
         services |= {
             "key shares": partial(member.with_each_identity, node.keep_key_shares),
             "own entry": partial(
-                member.with_each_identity, partial(member.keep_entry, recorded, node.plan)
+                member.with_each_identity, partial(member.keep_entry, recorded, mounts)
             ),
             "certificate": partial(member.with_each_identity, member.renew),
         }
     else:
         services["own entry"] = partial(
-            keep_own_entry, core, recorded, name=config.node_name, zone=config.fixed_zone, mounts={}
+            keep_own_entry,
+            core,
+            recorded,
+            name=config.node_name,
+            zone=config.fixed_zone,
+            list_depths=mounts.list_depths,
         )
     return services

@@ -13,8 +13,6 @@ from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
-from cluster.drive_lifecycle.mount_depths import MountDepths, measure_depths, select_depths
-from cluster.drive_lifecycle.start_plan import Plan, inspect_directories
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
@@ -37,6 +35,7 @@ from cluster.node.join.secret_history import SecretHistory, write_secret_history
 from cluster.node.join.server import ClusterSecrets, JoiningNode, JoinPendingError, JoinServer
 from cluster.node.join.succession import JOIN_AS_NEW
 from cluster.node.join.token_uses import check_maker, use_token
+from cluster.node.mounts import DriveMounts
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.state.authority_files import (
     activate_next_authority,
@@ -46,7 +45,6 @@ from cluster.state.authority_files import (
 from cluster.state.backup import RESTORE_NEWEST
 from cluster.state.config import Config
 from cluster.state.directory import AUTHORITY_FILE, NEXT_AUTHORITY_FILE, StateDirectory
-from cluster.state.locations import only_directories
 from cluster.topology.changes.members import add_node, add_successor
 from cluster.topology.stopping import drives_on
 from cluster.transport.acceptor import join_address
@@ -215,7 +213,7 @@ class ClusterMember:
             self._runtime.emit(NodeAdmitted(name_of(layout, entry.node), entry.address, advice))
         return layout
 
-    async def keep_entry(self, recorded: trio.Event, plan: Plan) -> None:
+    async def keep_entry(self, recorded: trio.Event, mounts: DriveMounts) -> None:
         """Updates this node's name, address, key, machine and revoked secrets in the layout, until cancelled."""
         await self._opened.wait()
         await self._note_secret()
@@ -227,7 +225,8 @@ class ClusterMember:
             address=self._core.addresses.own,
             machine=self._config.machine,
             zone=self._config.fixed_zone,
-            mounts={} if self._secret is None else await self._measure_mounts(plan),
+            list_depths=mounts.list_depths,
+            has_secret=self._secret is not None,
             fingerprint=key_fingerprint(self.identity.credentials.certificate),
             authority=fingerprint(self.identity.authority.certificate),
         )
@@ -242,23 +241,6 @@ class ClusterMember:
             noted = history.noted or {}
             await self._runtime.offload(partial(write_secret_history, self._state, noted))
             self._history = history
-
-    async def _measure_mounts(self, plan: Plan) -> MountDepths:
-        """Returns for each drive's directory how deep it lies in its file system.
-
-        Only directories that hold their drives are measured. Any other may lack its disk, and keeps its recorded depth.
-        """
-        paths = only_directories(slot.path for slot in plan.slots)
-
-        def measure() -> MountDepths:
-            depths = measure_depths(paths)
-            present = (
-                directory.path for directory in inspect_directories(paths) if directory.format
-            )
-            return select_depths(depths, only_directories(present))
-
-        known = self._core.layout.mount_depths_of(self._core.me)
-        return {**select_depths(known, paths), **await self._runtime.offload(measure)}
 
     async def renew(self) -> None:
         """Keeps the certificate valid, until cancelled."""

@@ -1,6 +1,6 @@
 """Keeps a node's entry in the layout equal to the version and the settings that the node was started with."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from operator import attrgetter
 
 import trio
@@ -12,6 +12,7 @@ from cluster.base.version import __version__
 from cluster.drive_lifecycle.mount_depths import MountDepths
 from cluster.layout.document import Layout
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import WITHOUT_SECRET
 from cluster.node.core import Core
 from cluster.topology.changes.members import change_node
 
@@ -27,7 +28,8 @@ async def keep_own_entry(
     recorded: trio.Event,
     *,
     zone: str | None,
-    mounts: MountDepths,
+    list_depths: Callable[[], Awaitable[MountDepths]],
+    has_secret: bool = False,
     list_revoked: _ListRevoked = _KEEP_REVOKED,
     **fields: object,
 ) -> None:
@@ -42,6 +44,9 @@ async def keep_own_entry(
     pause = _FIRST_RETRY_SECONDS
     watch = ActivityWatch(core.activity)
     while True:
+        mounts = dict(await list_depths())
+        if mounts and not has_secret:
+            mounts.update([WITHOUT_SECRET])
         if await _update(core, fields | _changing_fields(core, mounts), list_revoked):
             recorded.set()
             await watch.rest()
