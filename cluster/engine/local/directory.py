@@ -38,7 +38,7 @@ from cluster.engine.local.index_damage.pages.repair import IndexRepair, Repairin
 from cluster.engine.local.index_damage.verification import reloaded_from_disk, verify_pages
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
 from cluster.engine.local.opened_mark import was_opened
-from cluster.engine.local.ownership import Ownership
+from cluster.engine.local.ownership import DriveClaim
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.local.scrub.small_files import SmallFiles
 from cluster.engine.local.shards.files import make_directories, skip_empty_directories
@@ -61,7 +61,7 @@ _ROWIDS_PER_COMMIT = 4096
 class _OwnerLock:
     """A lock for writers, which raises OSError instead of admitting one after another process has taken the drive."""
 
-    def __init__(self, ownership: Ownership) -> None:
+    def __init__(self, ownership: DriveClaim) -> None:
         self._ownership = ownership
         self.unchecked = threading.Lock()
 

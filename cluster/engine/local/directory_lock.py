@@ -10,7 +10,7 @@ from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveState
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.format import inspect_directory
-from cluster.engine.local.ownership import LOCK_FILE, Ownership, refuse_other_owner
+from cluster.engine.local.ownership import LOCK_FILE, DriveClaim, refuse_other_owner
 from cluster.engine.local.shards.files import find_missing_directories
 from cluster.engine.os_errors import is_shortage
 from cluster.state.durable_files import UNSUPPORTED_ADVICE, is_unsupported
@@ -33,9 +33,9 @@ class DriveLock:
                 f"{root} is in use by another storectl process: stop that one first"
             ) from error
 
-    def claim(self) -> Ownership:
+    def claim(self) -> DriveClaim:
         """Makes this process the owner of the drive, until another claims it. Raises OSError."""
-        return Ownership(self._root, self._fd)
+        return DriveClaim(self._root, self._fd)
 
     def release(self) -> None:
         """Unlocks the drive. Calling it again has no effect."""

@@ -50,7 +50,7 @@ class TakenOverError(OSError):
         super().__init__(self.strerror)
 
 
-class Ownership:
+class DriveClaim:
     """The claim of this process to the drive at `root`, whose lock file it has locked as `fd`.
 
     Call `refuse_other_owner` first. Raises OSError.
