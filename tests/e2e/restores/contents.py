@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+from collections.abc import Sequence
 
 import attrs
 
@@ -38,11 +39,11 @@ def fill(machine: Machine) -> Contents:
     return Contents(_write(machine, "kept", *prefixes), users)
 
 
-def change(machine: Machine, before: Contents) -> Contents:
+def change(machine: Machine, before: Contents, sizes: Sequence[int] = SIZES) -> Contents:
     """Writes, replaces and deletes an object of each size, and removes a user."""
     number = before.changes
-    objects = before.objects | _write(machine, f"added-{number}", f"replaced-{number}")
-    for size in SIZES:
+    objects = before.objects | _write(machine, f"added-{number}", f"replaced-{number}", sizes=sizes)
+    for size in sizes:
         key = f"deleted-{number}-{size}"
         _send(machine, "DELETE", f"{BUCKET}/{key}")
         del objects[key]
@@ -52,8 +53,8 @@ def change(machine: Machine, before: Contents) -> Contents:
     return Contents(objects, users, number + 1)
 
 
-def _write(machine: Machine, *prefixes: str) -> dict[str, bytes]:
-    objects = {f"{prefix}-{size}": os.urandom(size) for prefix in prefixes for size in SIZES}
+def _write(machine: Machine, *prefixes: str, sizes: Sequence[int] = SIZES) -> dict[str, bytes]:
+    objects = {f"{prefix}-{size}": os.urandom(size) for prefix in prefixes for size in sizes}
     for key, body in objects.items():
         _send(machine, "PUT", f"{BUCKET}/{key}", body)
     return objects

@@ -75,6 +75,15 @@ class Machine:
     def has_exited(self) -> bool:
         return self.process is None or self.process.poll() is not None
 
+    def read_events(self) -> str:
+        """Returns the log without the failed requests."""
+        lines = self.log.read_text().splitlines(keepends=True)
+        return "".join(line for line in lines if " request request_id=" not in line)
+
+    def has_spoken(self) -> bool:
+        """Returns whether the node has exited, gives a status, or has logged that it waits."""
+        return self.has_exited or bool(self.ask_status()) or "Waits " in self.log.read_text()
+
     def start(self, **variables: str) -> None:
         """Starts the node with its usual command, in place of one that is running. It does not wait."""
         self.kill()

@@ -24,6 +24,7 @@ class Store:
     root: Path
     machines: list[Machine]
     history: dict[Moment, Contents] = attrs.Factory(dict)
+    retired_drives: int = 0
 
     @property
     def backup(self) -> Path:
@@ -42,7 +43,7 @@ class Store:
         """Returns whether a status shows all machines, full redundancy, and no work that is left to do."""
         if status is None or not status.ready:
             return False
-        drives = sum(len(machine.drives) for machine in self.machines)
+        drives = sum(len(machine.drives) for machine in self.machines) - self.retired_drives
         return (
             [node.is_up for node in status.nodes] == [True] * len(self.machines)
             and [drive.state for drive in status.drives] == ["active"] * drives
@@ -64,7 +65,7 @@ def build_store(kind: Kind, root: Path, other_disk: Path) -> Store:
     """
     store = Store(kind, root, _plan_machines(kind, root, other_disk))
     try:
-        contents = _grow(store) if kind is Kind.GROWN else _form(store)
+        contents = grow(store) if kind is Kind.GROWN else form(store)
         _live(store, contents)
     finally:
         store.kill()
@@ -96,16 +97,17 @@ def _plan_machines(kind: Kind, root: Path, other_disk: Path) -> list[Machine]:
             return [plan_in_home(name) for name in ("m1", "m2", "m3")]
 
 
-def _form(store: Store) -> Contents:
+def form(store: Store) -> Contents:
+    """Starts all machines together, and fills the store."""
     if len(store.machines) > 1:
         _add_peer_options(store)
     for machine in store.machines:
         machine.start()
-    _wait_until_healthy(store)
+    wait_until_healthy(store)
     return fill(store.machines[0])
 
 
-def _grow(store: Store) -> Contents:
+def grow(store: Store) -> Contents:
     """Follows "Turn a single node into a cluster", and changes the code to 2+1."""
     first, *others = store.machines
     first.start()
@@ -122,7 +124,7 @@ def _grow(store: Store) -> Contents:
     for machine in others:
         wait_until_ready(machine)
     block_until(lambda: first.run("layout", "code", "2+1", "--yes").returncode == 0)
-    _wait_until_healthy(store)
+    wait_until_healthy(store)
     return change(first, contents)
 
 
@@ -142,7 +144,7 @@ def _live(store: Store, contents: Contents) -> None:
 
 
 def _save(store: Store, moment: Moment, contents: Contents) -> None:
-    _wait_until_healthy(store)
+    wait_until_healthy(store)
     store.snapshot(moment).take(store.machines)
     store.history[moment] = contents
 
@@ -164,11 +166,11 @@ def wait_until_ready(machine: Machine) -> None:
     block_until(is_ready, describe=machine.log.read_text)
 
 
-def _wait_until_healthy(store: Store) -> None:
+def wait_until_healthy(store: Store) -> None:
     for machine in store.machines:
         block_until(
             lambda machine=machine: store.is_healthy(machine.ask_status()),
-            describe=lambda machine=machine: f"{machine.ask_status()}\n{machine.log.read_text()}",
+            describe=lambda machine=machine: f"{machine.ask_status()}\n{machine.read_events()}",
         )
 
 

@@ -48,12 +48,20 @@ class Witness:
     def _expected(self) -> Contents:
         return self._restored if self.has_returned else self._newest
 
+    def expect(self, newest: Contents) -> None:
+        """Takes note of a change. The witness must not be watching."""
+        self._newest = newest
+        self._keys |= newest.objects.keys()
+        self._users |= newest.users.items()
+
     @contextlib.contextmanager
-    def watching(self) -> Iterator[None]:
-        """Sends requests to every node while the block runs."""
+    def watching(self, writers: int = 0) -> Iterator[None]:
+        """Sends requests to every node while the block runs. Each node also gets `writers` clients that only write."""
         has_ended = threading.Event()
-        with ThreadPoolExecutor(len(self._machines)) as pool:
-            watches = [pool.submit(self._watch, machine, has_ended) for machine in self._machines]
+        clients = [self._list_probes(machine) for machine in self._machines]
+        clients += [self._list_writes(machine) for machine in self._machines * writers]
+        with ThreadPoolExecutor(len(clients)) as pool:
+            watches = [pool.submit(self._watch, probes, has_ended) for probes in clients]
             try:
                 yield
             finally:
@@ -74,8 +82,17 @@ class Witness:
             for key, body in self._acknowledged.items():
                 self._read(machine, key, body)
 
-    def _watch(self, machine: Machine, has_ended: threading.Event) -> None:
-        probes = self._list_probes(machine)
+    def try_everything(self) -> int:
+        """Sends each kind of request to every node once, and returns how many were answered."""
+        answered = 0
+        for machine in self._machines:
+            for probe in self._list_probes(machine):
+                with contextlib.suppress(UnansweredError):
+                    probe()
+                    answered += 1
+        return answered
+
+    def _watch(self, probes: list[Callable[[], None]], has_ended: threading.Event) -> None:
         random.shuffle(probes)
         for probe in itertools.cycle(probes):
             with contextlib.suppress(UnansweredError):
@@ -88,8 +105,11 @@ class Witness:
             partial(self._list, machine),
             *(partial(self._read_old, machine, key) for key in self._keys),
             *(partial(self._sign_in, machine, name, keys) for name, keys in self._users),
-            *(partial(self._write, machine, size) for size in SIZES),
+            *self._list_writes(machine),
         ]
+
+    def _list_writes(self, machine: Machine) -> list[Callable[[], None]]:
+        return [partial(self._write, machine, size) for size in SIZES]
 
     def _read_old(self, machine: Machine, key: str) -> None:
         self._read(machine, key, self._expected.objects.get(key))

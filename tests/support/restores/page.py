@@ -37,6 +37,9 @@ messages say, while a client that never retries checks the answers of every node
 
 Unless the row says otherwise, a disk or a state directory is restored from a copy of its files, and a machine as from a
 snapshot of its blocks, which a node cannot tell from the original files. An empty machine has no home directory either.
+
+As root, the sweep also tries sequences of events on ext4, such as a boot with the wrong disk or with each disk alone,
+and power cuts and moves that must raise no false alarm. `tests/e2e/restores/events.py` lists them.
 """
 
 _DESCRIPTIONS = {
