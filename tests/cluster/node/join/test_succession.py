@@ -6,7 +6,7 @@ import attrs
 import pytest
 from msgspec.structs import replace
 
-from cluster.drive_lifecycle.mount_depths import describe_unmounted, find_depth
+from cluster.drive_lifecycle.mount_depths import describe_unmounted, find_depth, find_unmounted
 from cluster.engine.local.file_system.mount_table import parse_mounts
 from cluster.layout.members import NodeEntry
 from cluster.node.join.succession import EmptyNode, Permitted, find_predecessor, judge_succession
@@ -56,6 +56,22 @@ EMPTY = EmptyNode(
 )
 def test_only_a_directory_that_is_mounted_as_before_is_a_new_volume(before, now, is_new_volume):
     assert (not describe_unmounted([DRIVE], measure(before), measure(now))) == is_new_volume
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "is_missing"),
+    [
+        ("/ /mnt/disk", "/ /mnt/disk", False),
+        ("/ /mnt/disk", "/ /elsewhere", True),
+        ("/ /elsewhere", "/ /mnt/disk", False),
+        ("/ /mnt/disk/data", "/mnt/of-the-host /mnt/disk/data", True),
+        ("/a/deep/bind/mount /mnt/disk", "/ /elsewhere", True),
+        (None, "/ /elsewhere", False),
+        ("/ /mnt/disk", None, False),
+    ],
+)
+def test_a_directory_that_lies_deeper_than_before_has_lost_its_mount(before, now, is_missing):
+    assert bool(find_unmounted([DRIVE], measure(before), measure(now))) == is_missing
 
 
 @pytest.mark.parametrize(
