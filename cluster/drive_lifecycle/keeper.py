@@ -347,7 +347,7 @@ class SlotKeeper:
 
     def _end_attempt(self) -> None:
         """Wakes the callers of `readmit`, unless one of them has asked for an attempt that is still to come."""
-        may_open = not self._is_serving and self.fault is not FaultKind.ROLLBACK
+        may_open = not self._is_serving and self.verdict is None
         if not (may_open and self._attempt_requested.is_set()):
             attempted = self._attempt_ended
             self._attempt_ended = trio.Event()
