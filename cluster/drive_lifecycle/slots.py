@@ -109,7 +109,7 @@ class DriveSlots:
         return self.witnesses.file.problem or self.marks.file.problem
 
     async def note_start(self) -> None:
-        """Lets the watermarks advance from now on, because the node has finished its start."""
+        """Lets the watermarks advance from now on, because the node has started and has a write quorum."""
         self.witnesses.is_recording = True
         await self.store_watermarks()
 

@@ -10,7 +10,7 @@ from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.start_plan import mark_formed
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.layout.members import EXCLUDED
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.layout.position_set import PositionSet
 from cluster.layout.votes import voters_of
 from cluster.node.initial_layout import agree_on_layout
@@ -84,7 +84,8 @@ class Activation(msgspec.Struct, frozen=True):
         await node.suspicion.lift_if_cleared()
         is_key_unused = not await node.core.key_encryption_keys.has_secrets()
         await self.runtime.offload(partial(self._record_start, is_key_unused=is_key_unused))
-        await node.slots.note_start()
+        if not self._find_missing():
+            await node.slots.note_start()
         node.open_joining()
         if node.core.excluded.is_set():
             raise UnavailableError(EXCLUDED)
@@ -99,12 +100,26 @@ class Activation(msgspec.Struct, frozen=True):
         Half of the drives are a read quorum, but a forced recovery may have let the other half go on without them.
         """
         node = self.node
-        members = node.registers.members_of(SYSTEM)
-        unable = members.unable()
-        if not node.is_confirmed and members.electorate.cannot_accept(unable):
-            refs = voters_of(node.layout, SYSTEM).refs
-            raise UnconfirmedStartError([refs[index] for index in PositionSet(unable)], node.layout)
+        if not node.is_confirmed and (missing := self._find_missing()):
+            raise UnconfirmedStartError(missing, node.layout)
         node.is_confirmed = True
+
+    def _find_missing(self) -> list[DriveRef]:
+        """Returns the drives of the system set that cannot vote, if it lacks a write quorum without them."""
+        members = self.node.registers.members_of(SYSTEM)
+        unable = members.unable()
+        if not members.electorate.cannot_accept(unable):
+            return []
+        refs = voters_of(self.node.layout, SYSTEM).refs
+        return [refs[index] for index in PositionSet(unable)]
+
+    async def record_watermarks(self) -> None:
+        """Lets the watermarks advance once there is a write quorum. Drives that only serve reads may be old copies."""
+        slots = self.node.slots
+        while not slots.witnesses.is_recording:
+            await trio.sleep(RETRY_SECONDS)
+            if self.node.waits is None and not self._find_missing():
+                await slots.note_start()
 
     def _record_start(self, *, is_key_unused: bool) -> None:
         """Records in the state directory and on the drives that a start has finished. Blocking."""

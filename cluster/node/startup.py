@@ -314,6 +314,7 @@ async def _activate(start: _Start, node: Node, nursery: trio.Nursery) -> None:
     )
     has_started = await activation.attempt()
     services["start"] = node.suspicion.wait_lifted if has_started else activation.retry
+    nursery.start_soon(activation.record_watermarks)
     node.core.on_peer_news = node.heed_refusals
     node.heed_refusals()
     nursery.start_soon(keep_all_running, services, start.runtime.emit)

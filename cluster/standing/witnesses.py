@@ -54,8 +54,8 @@ class Witnesses:
         ledger: The entries of the state directory and the spare record.
         on_drives: The entries of each drive that has been heard.
         peers: The watermarks that this node has seen of the drives of other nodes, by node.
-        is_recording: Whether watermarks advance. They do not before the start has finished, because an old copy
-            that has served nobody must not become evidence against the real drive.
+        is_recording: Whether watermarks advance. They do not before the store can be written, because an old copy
+            that has taken no write must not become evidence against the real drive.
         provisional: The layout in force, while it is from a drive that is not believed.
     """
 

@@ -244,3 +244,21 @@ async def test_two_disks_that_have_given_each_other_up_stop_and_ask(tmp_path):
     async with start(tmp_path, (2, 3)) as node:
         assert node.drives[1].state is ACTIVE
         await node.registers.write_document(b"later", b"content")
+
+
+async def test_a_copy_that_has_only_served_reads_does_not_condemn_the_real_disk(tmp_path):
+    async with start(tmp_path, (2, 3)):
+        pass
+    shutil.copytree(tmp_path / "disk2", tmp_path / "copy")
+    async with start(tmp_path, (2, 3)) as node:
+        await node.registers.write_document(b"later", b"content")
+    (tmp_path / "disk1/state" / STANDING_FILE).unlink()
+    swap(tmp_path / "disk2", tmp_path / "copy")
+    (tmp_path / "disk3").rename(tmp_path / "away")
+    async with start(tmp_path, (2, 3)) as node:
+        node.is_confirmed = True
+        await until(lambda: node.waits is None)
+    swap(tmp_path / "disk2", tmp_path / "copy")
+    (tmp_path / "away").rename(tmp_path / "disk3")
+    async with start(tmp_path, (2, 3)) as node:
+        assert [drive.state for drive in node.drives] == [ACTIVE, ACTIVE]
