@@ -72,7 +72,7 @@ from cluster.engine.os_errors import (
 from cluster.engine.rows.layout_copy import read_layout
 from cluster.engine.running_calls import DiskFaultInjector
 from cluster.standing.drive_notes import adopt_testimony, write_testimony
-from cluster.standing.rule import Standing, Testimony, Verdict
+from cluster.standing.rule import DriveVerdict, Standing, Testimony
 from cluster.standing.witnesses import Witnesses
 from cluster.state.locations import DriveLocation, DriveUrl
 
@@ -253,11 +253,11 @@ class SlotKeeper:
         elif verdict.standing is not Standing.ROLLED_BACK:
             drive.health.take_out(DriveState.FAULTY, verdict.explain())
 
-    def _judge(self, drive: IndexedDrive) -> Verdict | None:
+    def _judge(self, drive: IndexedDrive) -> DriveVerdict | None:
         """Returns the verdict on the open drive. Its index remembers a rollback that was found in that very copy."""
         witnesses = self._owner.witnesses
         if lost := drive.storage.rollback:
-            rolled_back = Verdict(Standing.ROLLED_BACK, lost, is_renewable=True)
+            rolled_back = DriveVerdict(Standing.ROLLED_BACK, lost, is_renewable=True)
             return witnesses.judge(self.drive_id) or rolled_back
         return witnesses.judge(self.drive_id, drive.incarnations.find_rollback)
 
@@ -708,6 +708,6 @@ def describe_absent(slot: Slot, shards: UnindexedShards | None = None) -> Absent
     return AbsentDrive(status, shards)
 
 
-def _allows_recovery(verdict: Verdict | None) -> bool:
+def _allows_recovery(verdict: DriveVerdict | None) -> bool:
     """Returns whether a verdict puts a drive into quarantine. A forced recovery must not mix the rows of rivals."""
     return verdict is not None and not verdict.is_rival

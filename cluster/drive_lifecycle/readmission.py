@@ -33,7 +33,7 @@ from cluster.engine.local.file_system.directory_calls import call_for_directorie
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import FoundDirectory
 from cluster.standing.drive_notes import read_testimony
-from cluster.standing.rule import Standing, Verdict
+from cluster.standing.rule import DriveVerdict, Standing
 from cluster.standing.witnesses import Witnesses
 from cluster.state.directory import StateDirectory
 from cluster.state.locations import DriveLocation, DriveUrl, only_directories
@@ -191,5 +191,5 @@ def _verify(
     directory.close()
     directory.release()
     if directory.rollback:
-        return None, Verdict(Standing.ROLLED_BACK, directory.rollback).explain()
+        return None, DriveVerdict(Standing.ROLLED_BACK, directory.rollback).explain()
     return None, ""

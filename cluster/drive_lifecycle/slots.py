@@ -32,7 +32,7 @@ from cluster.engine.local.settings import DriveSettings
 from cluster.engine.running_calls import InjectedDiskFault, inject_disk_fault
 from cluster.layout.document import Layout
 from cluster.standing.drive_notes import read_testimony, write_testimony
-from cluster.standing.rule import NO_TESTIMONY, Cause, Testimony
+from cluster.standing.rule import NO_TESTIMONY, FateCause, Testimony
 from cluster.standing.witnesses import WATERMARK_SECONDS, Witnesses
 from cluster.state.locations import DriveLocation, only_directories
 
@@ -155,7 +155,7 @@ class DriveSlots:
     async def give_up(self) -> None:
         """Ends all drives, because a forced recovery has excluded the node."""
         for drive in self.keepers:
-            self.witnesses.set_fate(drive, Cause.GIVEN_UP)
+            self.witnesses.set_fate(drive, FateCause.GIVEN_UP)
         self.review()
         await self.store_watermarks()
 
@@ -336,7 +336,7 @@ class DriveSlots:
                 self._set_drives(
                     {other: drive for other, drive in self.by_id.items() if other != drive_id}
                 )
-                self.witnesses.set_fate(drive_id, Cause.LEFT)
+                self.witnesses.set_fate(drive_id, FateCause.LEFT)
                 await self.store_watermarks()
                 await self.tell_ended({location: drive_id})
             await self.marks.put(drive_id, None)

@@ -10,7 +10,7 @@ from cluster.base.wire import Bytes16
 from cluster.drives.drive import CommitWatermark
 from cluster.engine.local.format import inspect_directory
 from cluster.engine.local.notes import read_note
-from cluster.standing.rule import NO_TESTIMONY, Cause, Fate, Testimony
+from cluster.standing.rule import NO_TESTIMONY, Fate, FateCause, Testimony
 from cluster.state.directory import MARKS_FILE
 from cluster.state.locations import DriveLocation
 from cluster.state.mirror import read_mirrored
@@ -19,7 +19,7 @@ _DRIVE_NOTE = "watermarks"
 _SPARE_NOTE = "given-up"
 OLD_NOTES = (_DRIVE_NOTE, _SPARE_NOTE)
 OLD_PEERS_FILE = "peer-watermarks"
-_GIVEN_UP = Fate(1, Cause.GIVEN_UP)
+_GIVEN_UP = Fate(1, FateCause.GIVEN_UP)
 _ByDrive = dict[Bytes16, CommitWatermark]
 
 
@@ -82,7 +82,7 @@ def convert_drive(root: DriveLocation) -> Testimony:
     fates: dict[bytes, Fate] = {}
     with suppress(OSError):
         if form := inspect_directory(root).format:
-            fates = dict.fromkeys(form.faulty, Fate(1, Cause.LOST_COMMITS))
+            fates = dict.fromkeys(form.faulty, Fate(1, FateCause.LOST_COMMITS))
     if isinstance(root, Path):
         with suppress(msgspec.DecodeError):
             watermarks = _WATERMARKS.decode(read_note(root, _DRIVE_NOTE))

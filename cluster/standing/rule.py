@@ -18,7 +18,7 @@ from cluster.drives.drive import CommitWatermark
 from cluster.layout.document import Layout
 
 
-class Cause(enum.Enum):
+class FateCause(enum.Enum):
     """What has last happened to a drive. All but TAKEN_BACK end it."""
 
     GIVEN_UP = "given-up"  # by a forced recovery
@@ -31,7 +31,7 @@ class Fate(msgspec.Struct, frozen=True, array_like=True):
     """An entry that is never erased. Its generation counts the endings and returns of the drive, and no clock."""
 
     generation: int
-    cause: Cause
+    cause: FateCause
 
 
 class Testimony(msgspec.Struct, frozen=True):
@@ -41,19 +41,19 @@ class Testimony(msgspec.Struct, frozen=True):
     fates: Mapping[Bytes16, Fate] = {}
     author: int = 0  # identifies the state directory with which the witness has last served
 
-    def find_ending(self, drive: DriveId) -> Cause | None:
+    def find_ending(self, drive: DriveId) -> FateCause | None:
         """Returns why a drive has ended, or None if it has not."""
         fate = self.fates.get(drive)
-        return None if fate is None or fate.cause is Cause.TAKEN_BACK else fate.cause
+        return None if fate is None or fate.cause is FateCause.TAKEN_BACK else fate.cause
 
     def count_generations(self, drive: DriveId) -> int:
         """Returns the generation of a drive's fate, or 0."""
         return self.fates[drive].generation if drive in self.fates else 0
 
-    def with_fate(self, drive: DriveId, cause: Cause) -> "Testimony":
+    def with_fate(self, drive: DriveId, cause: FateCause) -> "Testimony":
         """Ends a drive, or takes it back. The first ending stays, and only an ended drive can be taken back."""
         has_ended = self.find_ending(drive) is not None
-        if has_ended != (cause is Cause.TAKEN_BACK):
+        if has_ended != (cause is FateCause.TAKEN_BACK):
             return self
         fate = Fate(self.count_generations(drive) + 1, cause)
         return replace(self, fates={**self.fates, drive: fate})
@@ -72,7 +72,7 @@ class Standing(enum.Enum):
     )  # it is of another history than a second drive, and the operator must choose
 
 
-class Verdict(NamedTuple):
+class DriveVerdict(NamedTuple):
     """The verdict on a drive that is not believed."""
 
     standing: Standing
@@ -99,9 +99,9 @@ _MOUNT = (
     "so it lacks all later changes. If other disks are missing, mount them and restart the node"
 )
 _ENDINGS = {
-    Cause.GIVEN_UP: f"a forced recovery has given this drive up, {_MOUNT}",
-    Cause.LEFT: f"this drive was retired or replaced, {_MOUNT}",
-    Cause.LOST_COMMITS: "commits were lost that had been reported as durable",
+    FateCause.GIVEN_UP: f"a forced recovery has given this drive up, {_MOUNT}",
+    FateCause.LEFT: f"this drive was retired or replaced, {_MOUNT}",
+    FateCause.LOST_COMMITS: "commits were lost that had been reported as durable",
 }
 
 
@@ -124,7 +124,7 @@ def _rank_watermark(watermark: CommitWatermark) -> tuple[int, int]:
 
 
 def _rank_fate(fate: Fate) -> tuple[int, int]:
-    return fate.generation, -list(Cause).index(fate.cause)
+    return fate.generation, -list(FateCause).index(fate.cause)
 
 
 def judge(
@@ -132,7 +132,7 @@ def judge(
     outside: Testimony,
     on_drives: Mapping[DriveId, Testimony],
     find_rollback: Callable[[CommitWatermark], str] = lambda _: "",
-) -> Verdict | None:
+) -> DriveVerdict | None:
     """Returns why a drive is not believed, or None if it is.
 
     Args:
@@ -147,16 +147,16 @@ def judge(
                 f"drives {drive.hex()[:8]} and {other.hex()[:8]} have each gone on without the other, and may both "
                 "have writes that the other lacks"
             )
-            return Verdict(Standing.RIVAL, reason)
+            return DriveVerdict(Standing.RIVAL, reason)
     newest = merge([outside, *on_drives.values()])
     if cause := newest.find_ending(drive):
-        return Verdict(Standing.ENDED, _ENDINGS[cause], cause is Cause.LOST_COMMITS)
+        return DriveVerdict(Standing.ENDED, _ENDINGS[cause], cause is FateCause.LOST_COMMITS)
     # The operator has accepted the loss of all commits that only an ended drive has seen.
     witnesses = [held for other, held in on_drives.items() if not newest.find_ending(other)]
     for testimony in (outside, *witnesses):
         watermark = testimony.watermarks.get(drive)
         if watermark is not None and (lost := find_rollback(watermark)):
-            return Verdict(Standing.ROLLED_BACK, lost, is_renewable=True, lacked=watermark)
+            return DriveVerdict(Standing.ROLLED_BACK, lost, is_renewable=True, lacked=watermark)
     return None
 
 
@@ -173,7 +173,7 @@ def _are_rivals(
         held = on_drives.get(witness, NO_TESTIMONY)
         is_later = outside.count_generations(drive) > held.count_generations(drive)
         is_undone = is_later and outside.author == held.author
-        return held.find_ending(drive) in {Cause.GIVEN_UP, Cause.LEFT} and not is_undone
+        return held.find_ending(drive) in {FateCause.GIVEN_UP, FateCause.LEFT} and not is_undone
 
     return one != other and has_ended(one, other) and has_ended(other, one)
 
@@ -187,7 +187,7 @@ def read_endings(holder: DriveId, layout: Layout) -> Testimony:
     positions = (position.drive for position in layout.distinct_positions)
     if holder in given_up or holder not in positions:
         given_up &= {holder}
-    return Testimony(fates=dict.fromkeys(given_up, Fate(1, Cause.GIVEN_UP)))
+    return Testimony(fates=dict.fromkeys(given_up, Fate(1, FateCause.GIVEN_UP)))
 
 
 def choose_layout(believed: Sequence[Layout], others: Sequence[Layout]) -> Layout | None:

@@ -20,10 +20,10 @@ from cluster.layout.document import Layout
 from cluster.standing.conversion import OLD_PEERS_FILE, convert_state
 from cluster.standing.rule import (
     NO_TESTIMONY,
-    Cause,
+    DriveVerdict,
+    FateCause,
     Standing,
     Testimony,
-    Verdict,
     have_same_recovery,
     judge,
     merge,
@@ -34,7 +34,9 @@ from cluster.state.late_writes import StateFile
 from cluster.state.mirror import read_mirrored
 
 WATERMARK_SECONDS = 5.0  # after a commit, every witness stores its watermarks within this time
-_LATE = Verdict(Standing.RIVAL, "the node has started without this drive, on an outdated layout")
+_LATE = DriveVerdict(
+    Standing.RIVAL, "the node has started without this drive, on an outdated layout"
+)
 
 
 class _StandingFile(msgspec.Struct, frozen=True):
@@ -101,7 +103,7 @@ class Witnesses:
 
     def judge(
         self, drive: DriveId, find_rollback: Callable[[CommitWatermark], str] = lambda _: ""
-    ) -> Verdict | None:
+    ) -> DriveVerdict | None:
         """Returns why a drive is not believed, or None if it is. See `rule.judge`."""
         verdict = judge(drive, self.ledger, self.on_drives, find_rollback)
         return verdict or (_LATE if self.provisional and drive in self._late else None)
@@ -129,7 +131,7 @@ class Witnesses:
         watermarks = {**self.ledger.watermarks, drive: watermark}
         self.ledger = replace(self.ledger, watermarks=watermarks)
 
-    def set_fate(self, drive: DriveId, cause: Cause) -> None:
+    def set_fate(self, drive: DriveId, cause: FateCause) -> None:
         """Ends a drive or takes it back, in the generation after the newest that any witness holds."""
         self.learn(self._find_fate(drive))
         self.ledger = self.ledger.with_fate(drive, cause)
@@ -142,12 +144,12 @@ class Witnesses:
         self._followed = layout
         self.provisional = None
         for drive in layout.given_up.intersection(drives):
-            self.set_fate(drive, Cause.GIVEN_UP)
+            self.set_fate(drive, FateCause.GIVEN_UP)
         if before is None or not have_same_recovery(before, layout):
             for drive in filter(layout.takes_back, drives):
                 if self.judge(drive):  # its watermarks are of the history that was given up
                     self.hear(drive, NO_TESTIMONY)
-                self.set_fate(drive, Cause.TAKEN_BACK)
+                self.set_fate(drive, FateCause.TAKEN_BACK)
 
     def write_for(self, drive: DriveId) -> Testimony:
         """Returns what a drive's note is to hold.

@@ -8,7 +8,15 @@ from msgspec.structs import replace
 from cluster.drives.drive import CommitWatermark
 from cluster.engine.index.group_commit import describe_rollback
 from cluster.standing import rule
-from cluster.standing.rule import Cause, Fate, Standing, choose_layout, judge, merge, read_endings
+from cluster.standing.rule import (
+    Fate,
+    FateCause,
+    Standing,
+    choose_layout,
+    judge,
+    merge,
+    read_endings,
+)
 from cluster.topology.changes.forced_recovery import Survivors, plan_recovery
 from tests.support.topology.layouts import make_layout
 
@@ -16,8 +24,8 @@ MIRROR = make_layout(1, 2, 1, 1)
 A, B = (ref.drive for ref in MIRROR.all_drives())
 C = b"c" * 16
 DRIVES = {"a": A, "b": B, "c": C}
-GIVEN_UP, LEFT = Fate(1, Cause.GIVEN_UP), Fate(1, Cause.LEFT)
-MARKED, BACK = Fate(1, Cause.LOST_COMMITS), Fate(2, Cause.TAKEN_BACK)
+GIVEN_UP, LEFT = Fate(1, FateCause.GIVEN_UP), Fate(1, FateCause.LEFT)
+MARKED, BACK = Fate(1, FateCause.LOST_COMMITS), Fate(2, FateCause.TAKEN_BACK)
 ROLLED_BACK, ENDED, RIVAL = Standing
 
 
@@ -45,7 +53,7 @@ CASES = {
     "it has its own ending": (holds(), {A: holds(a=LEFT)}, ENDED),
     "only an ended drive has its ending": (holds(b=LEFT), {B: holds(a=GIVEN_UP)}, ENDED),
     "it was taken back": (holds(a=BACK), {B: holds(a=GIVEN_UP)}, None),
-    "it has ended again": (holds(a=BACK), {B: holds(a=Fate(3, Cause.LEFT))}, ENDED),
+    "it has ended again": (holds(a=BACK), {B: holds(a=Fate(3, FateCause.LEFT))}, ENDED),
     "it was taken back, and restored": (holds(a=BACK), {B: holds(a=11)}, ROLLED_BACK),
     "both gave the other up": (holds(), {A: holds(b=GIVEN_UP), B: holds(a=GIVEN_UP)}, RIVAL),
     "one has replaced its rival": (holds(b=LEFT), {A: holds(b=LEFT), B: holds(a=GIVEN_UP)}, RIVAL),
@@ -83,11 +91,11 @@ def test_merging_keeps_the_newest_entries_in_any_order():
 @pytest.mark.parametrize(
     ("before", "cause", "after"),
     [
-        (holds(), Cause.LEFT, holds(a=LEFT)),
-        (holds(), Cause.TAKEN_BACK, holds()),
-        (holds(a=GIVEN_UP), Cause.LEFT, holds(a=GIVEN_UP)),
-        (holds(a=GIVEN_UP), Cause.TAKEN_BACK, holds(a=BACK)),
-        (holds(a=BACK), Cause.LEFT, holds(a=Fate(3, Cause.LEFT))),
+        (holds(), FateCause.LEFT, holds(a=LEFT)),
+        (holds(), FateCause.TAKEN_BACK, holds()),
+        (holds(a=GIVEN_UP), FateCause.LEFT, holds(a=GIVEN_UP)),
+        (holds(a=GIVEN_UP), FateCause.TAKEN_BACK, holds(a=BACK)),
+        (holds(a=BACK), FateCause.LEFT, holds(a=Fate(3, FateCause.LEFT))),
     ],
 )
 def test_endings_and_returns_alternate(before, cause, after):

@@ -18,7 +18,7 @@ from cli import exits
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.format import inspect_directory
 from cluster.standing.drive_notes import write_standing
-from cluster.standing.rule import NO_TESTIMONY, Cause
+from cluster.standing.rule import NO_TESTIMONY, FateCause
 from tests.support.e2e.client import Client
 from tests.support.e2e.node import NodeProcess, running_node
 from tests.support.e2e.salvage import salvage
@@ -159,7 +159,7 @@ def test_k_drives_give_every_version_and_are_not_changed(store, tmp_path):
 def test_an_ended_drive_and_damage_in_different_places_lose_no_data(store, tmp_path):
     drives = store.copy(tmp_path, 1, 2, 3, 4, 5, 6)
     ended = inspect_directory(drives[2]).format.drive
-    write_standing(drives[3], NO_TESTIMONY.with_fate(ended, Cause.LOST_COMMITS))
+    write_standing(drives[3], NO_TESTIMONY.with_fate(ended, FateCause.LOST_COMMITS))
     for path in drives[0].rglob(f"{INDEX_FILE}*"):
         path.write_bytes(b"garbage" * 1000)
     for path in drives[1].rglob("format.json*"):
