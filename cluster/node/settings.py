@@ -1,10 +1,12 @@
 """Derives the settings of a node's components from its configuration."""
 
 from functools import partial
+from random import Random
 
 from cluster.access.leases import LeaseSettings
 from cluster.drive_lifecycle.start_plan import Plan
 from cluster.drives.throttle import BackgroundSwitch
+from cluster.engine.index.sibling_commits import SiblingCommits
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.space.ballast import ballast_bytes
 from cluster.feed.model import FeedSettings
@@ -54,13 +56,11 @@ def core_settings(
 
 
 def drive_settings(
-    config: Config,
-    plan: Plan,
-    background: BackgroundSwitch,
-    writes: WriteCounts,
+    config: Config, plan: Plan, background: BackgroundSwitch, writes: WriteCounts, rng: Random
 ) -> DriveSettings:
     """Returns the settings for all drives. Blocking, because it queries the file systems."""
     return DriveSettings(
+        siblings=SiblingCommits(rng),
         cache_bytes=config.row_cache_mib << 20,
         read_grace_ms=int(config.read_grace_seconds * 1000),
         min_free_bytes=config.min_free_mib << 20,

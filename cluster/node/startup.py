@@ -192,7 +192,7 @@ async def _open_drives(
     """Opens the drives for as long as `stack` lasts, and waits until one of them can tell the layout."""
     runtime = start.runtime
     settings = await runtime.offload(
-        partial(drive_settings, start.config, start.plan, background, writes)
+        partial(drive_settings, start.config, start.plan, background, writes, runtime.rng)
     )
     spare = await runtime.offload(start.spare.read_fates)
     slots = await stack.enter_async_context(

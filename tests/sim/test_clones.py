@@ -105,7 +105,9 @@ MUTANTS = {
         start_after_running_alone, guard.are_current,
         "dict(claim.drives[drive]).get(watermark.incarnation)", "claim.drives[drive][-1][1]",
     ),
-    "only commit numbers condemn": (take_over, Incarnations.find_rollback, "elif self._past and", "elif False and"),
+    "only commit numbers condemn": (
+        take_over, Incarnations.find_rollback, "elif watermark.incarnation and", "elif False and",
+    ),
 }  # fmt: skip
 
 

@@ -152,9 +152,11 @@ async def accepted_by_a_minority(rng, trace, *, newer=0):
         for _ in range(newer):
             await world.write(world.store, bucket, b"key", size=10)
         await trio.sleep(1)
-        with accepted_by_one(is_lost=False), pytest.raises(OutcomeUnknownError):
-            await world.transition(world.store, bucket, b"key", version)
-        world.crash(last)
+        with accepted_by_one(is_lost=False):
+            with pytest.raises(OutcomeUnknownError):
+                await world.transition(world.store, bucket, b"key", version)
+            world.crash(last)
+            await trio.sleep(0.1)  # the last ACCEPTs may still be on their way
         await trio.sleep(9)
         assert len(world.tiers.copies) == 1
         world.start(last)

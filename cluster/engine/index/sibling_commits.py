@@ -4,8 +4,8 @@ Each of their indexes looks as after a crash, and the watermarks are stored only
 carries the last durable commits of the node's other drives. A crash leaves no drive behind what another one has seen.
 """
 
-import secrets
 from collections.abc import Callable
+from random import Random
 
 import msgspec
 
@@ -23,8 +23,9 @@ _DECODER = msgspec.msgpack.Decoder(dict[bytes, int])
 class SiblingCommits:
     """The commits of the drives of one process. Their writer threads call `stamp` and `note`."""
 
-    def __init__(self) -> None:
-        self._process = secrets.token_bytes(_ID_BYTES)  # noqa: TID251 - no simulation opens these
+    def __init__(self, rng: Random | None = None) -> None:
+        """`rng` draws the id of the process. A drive that is opened alone needs none."""
+        self._process = rng.randbytes(_ID_BYTES) if rng else bytes(_ID_BYTES)
         self._durable: dict[bytes, int] = {}
         self._seen: dict[DriveId, tuple[bytes, dict[bytes, int]]] = {}  # by each opened drive
         self._copies: dict[DriveId, tuple[bytes, Callable[[int], None]]] = {}
