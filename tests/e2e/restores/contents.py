@@ -36,13 +36,13 @@ def fill(machine: Machine) -> Contents:
         f"{fate}-{number}" for fate in ("replaced", "deleted") for number in range(_CHANGES)
     ]
     _send(machine, "PUT", BUCKET)
-    return Contents(_write(machine, "kept", *prefixes), users)
+    return Contents(write(machine, "kept", *prefixes), users)
 
 
 def change(machine: Machine, before: Contents, sizes: Sequence[int] = SIZES) -> Contents:
     """Writes, replaces and deletes an object of each size, and removes a user."""
     number = before.changes
-    objects = before.objects | _write(machine, f"added-{number}", f"replaced-{number}", sizes=sizes)
+    objects = before.objects | write(machine, f"added-{number}", f"replaced-{number}", sizes=sizes)
     for size in sizes:
         key = f"deleted-{number}-{size}"
         _send(machine, "DELETE", f"{BUCKET}/{key}")
@@ -53,7 +53,7 @@ def change(machine: Machine, before: Contents, sizes: Sequence[int] = SIZES) -> 
     return Contents(objects, users, number + 1)
 
 
-def _write(machine: Machine, *prefixes: str, sizes: Sequence[int] = SIZES) -> dict[str, bytes]:
+def write(machine: Machine, *prefixes: str, sizes: Sequence[int] = SIZES) -> dict[str, bytes]:
     objects = {f"{prefix}-{size}": os.urandom(size) for prefix in prefixes for size in sizes}
     for key, body in objects.items():
         _send(machine, "PUT", f"{BUCKET}/{key}", body)

@@ -41,12 +41,12 @@ _FAULTS = {
     "given_up_second_disk_alone": {"mirror": f"{_GIVE_UP_SECOND}; unmount 1; refuses"},
     "two_recoveries": {"pair": f"{_GIVE_UP_FIRST}; unmount 2; recover; stop; mount 2; forget; refuses"},
     "retired_drive_alone": {
-        "nine": "form; retire; stop m1; unmount m1/[12]; look 10; stays_retired; stop; mount m1/[12]"
+        "nine": "form; retire; stop m1; unmount m1/[12]; look 15; stays_retired; stop; mount m1/[12]"
     },
     "start_during_restore": {"solo": "form; save; stop; restore_files shards; look; stop; restore_rest"},
     "live_copy": {"six": "form; save [123] state; change; save [456]; stop; restore_files; refuses"},
     "two_nodes_through_fuse": {"solo": "form; twin; stop"},
-    "dropped_write": {"mirror": "form; stop; save 1; start; change; stop; drop_write"},
+    "dropped_write": {"mirror": "form; drop_write"},
     "first_machine_gets_new_disk": {"grown": "clone m1/1; grow; kill m1; swap m1/1; reinstall"},
 }  # fmt: skip
 

@@ -6,6 +6,7 @@ and `m1/2` that of the first.
 
 import contextlib
 import os
+import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatch
@@ -23,12 +24,11 @@ from tests.e2e.restores.snapshots import erase
 from tests.e2e.restores.stores import Store
 from tests.e2e.restores.volumes import Volume, run
 from tests.e2e.restores.witness import Witness
+from tests.support.disks.index_pages import leaf_with_keys
 from tests.support.e2e.client import Client
 from tests.support.restores.cells import Kind
 from tests.support.waiting import block_until, eventually
 
-_PAGE_BYTES = 4096
-_LEAF = 10  # the first byte of a leaf page of SQLite
 _ENCRYPTION = (
     b"<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256"
     b"</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>"
@@ -261,7 +261,7 @@ class Trial:
     def fill_up(self) -> None:
         for volume in (*self._systems, *self._disks.values()):
             with contextlib.suppress(OSError), (volume.path / "filler").open("wb", 0) as filler:
-                size = os.statvfs(volume.path).f_bavail * _PAGE_BYTES
+                size = shutil.disk_usage(volume.path).free
                 os.posix_fallocate(filler.fileno(), 0, size)
 
     def empty(self) -> None:
@@ -288,22 +288,19 @@ class Trial:
             run("rsync", "-a", *shards, f"{self._locate_saved(path)}/", path)
 
     def drop_write(self) -> None:
-        """Puts the saved version of the page with a replaced object back into the first drive's index."""
-        index = self._first.drives[0] / INDEX_FILE
-        old = (self._locate_saved(self._first.drives[0]) / INDEX_FILE).read_bytes()
-        new = bytearray(index.read_bytes())
-        pages = [slice(at, at + _PAGE_BYTES) for at in range(0, len(old), _PAGE_BYTES)]
-        page = next(
-            page
-            for page in pages
-            if old[page] != new[page]
-            and all(
-                one[page][0] == _LEAF and b"replaced-0-300000" in one[page] for one in (old, new)
-            )
-        )
-        new[page] = old[page]
-        with index.open("r+b") as file:
-            file.write(new)
+        """Replaces some objects, and then undoes that on one page of the first drive's index."""
+        drive = self._first.drives[0]
+        pages = []
+        for _ in range(2):
+            self.start()
+            objects = contents.write(self._first, *"abcdefgh", sizes=contents.SIZES[-1:])
+            self._expect(attrs.evolve(self._contents, objects=self._contents.objects | objects))
+            self.stop()
+            pages.append(leaf_with_keys(drive, "c-300000", 0))
+        old, new = pages
+        assert old.offset == new.offset
+        with (drive / INDEX_FILE).open("r+b") as file:
+            os.pwrite(file.fileno(), old.content, old.offset)
 
     # -- the operator
 
@@ -340,10 +337,7 @@ class Trial:
         stores.wait_until_healthy(self._store)
 
     def stays_retired(self) -> None:
-        for status in filter(None, map(Machine.ask_status, self._machines)):
-            assert (self._retired, "active") not in {
-                (one.drive, one.state) for one in status.drives
-            }
+        assert f"{self._retired[:8]} joined" not in self._first.read_events()
 
     def cannot_retire(self) -> None:
         drive = self._find_drive(self._first.drives[0], self._first)
