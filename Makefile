@@ -125,6 +125,7 @@ docs: $(STAMP) .cache/zensical/.installed
 
 # The tests that take too long for `make test`, except those of the simulator. CASES= selects tests, as -k does.
 long: $(STAMP) clients debian-packages
+	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="bindfs e2fsprogs"
 	@$(BIN)/pytest --quiet --numprocesses $(WORKERS) --dist worksteal -m "long and not interop and not sim" \
 	  -k "$(CASES)" -o faulthandler_timeout=1200
 
