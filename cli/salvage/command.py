@@ -20,7 +20,7 @@ from cli.salvage.output import MANIFEST_FILE, read_manifest
 from cli.target import refuse_remote
 from cluster.base.errors import ConfigError
 from cluster.state.config import expand_directories, expand_drives
-from cluster.state.directory import StateDirectory
+from cluster.state.directory import DEFAULT_DRIVE, HIDDEN_HOME, StateDirectory
 from cluster.state.locations import DriveUrl, only_directories
 
 if TYPE_CHECKING:
@@ -156,4 +156,10 @@ def _find_directories(patterns: tuple[str, ...]) -> list[Path]:
             f"salvage reads only directories, and {urls[0]} is not one. Repair or restore it with its own tools, and "
             "start a node on it; `storectl cluster recover` accepts a drive that was restored from a backup"
         )
-    return only_directories(locations)
+    return [_find_drive(directory) for directory in only_directories(locations)]
+
+
+def _find_drive(named: Path) -> Path:
+    """Returns the drive within a DIR of `node start DIR...`, or else `named`."""
+    inner = (named / DEFAULT_DRIVE, named / HIDDEN_HOME / DEFAULT_DRIVE)
+    return next(filter(os.path.isdir, inner), named)

@@ -1,7 +1,9 @@
 """Runs a salvage: finds the encryption keys, and copies every version from the drives to the output. Blocking."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
+from random import SystemRandom
 
 import attrs
 
@@ -12,6 +14,8 @@ from cluster.base.ids import ClusterId, data_id_hlc
 from cluster.offline.drives import open_offline_drives
 from cluster.offline.keys import find_data_secrets, read_key_evidence
 from cluster.offline.store import OfflineObject, OfflineStore, UnlistedData
+from cluster.standing.rule import NO_TESTIMONY
+from cluster.standing.witnesses import Witnesses
 from cluster.state.backup import Backup
 from cluster.state.directory import StateDirectory
 
@@ -69,7 +73,11 @@ def salvage(
     Raises ConfigError, before anything is written, if the drives, the keys or the target cannot be used; and OSError if
     writing fails.
     """
-    with open_offline_drives(drives, index_directories) as offline:
+    known = NO_TESTIMONY
+    if state is not None:
+        with suppress(ConfigError):  # it may be as damaged as the drives
+            known = Witnesses(state.path, print, SystemRandom()).ledger
+    with open_offline_drives(drives, index_directories, known) as offline:
         store = OfflineStore(offline, tier_copies)
         if unknown := sorted(name for name in selection.buckets if store.lacks_bucket(name)):
             raise ConfigError(f"these drives hold no bucket named {', '.join(unknown)}")

@@ -13,6 +13,7 @@ import attrs
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId
 from cluster.drive_lifecycle.start_plan import inspect_directories
+from cluster.engine.index.group_commit import COMMIT_SEQ
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.external_index.location import IndexUnavailableError, find_index
 from cluster.engine.local.file_system.file_ops import FileOps
@@ -25,7 +26,7 @@ from cluster.layout.document import Layout
 from cluster.layout.levels import check_upgraded
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.standing.drive_notes import read_testimony
-from cluster.standing.rule import NO_TESTIMONY, choose_layout, judge
+from cluster.standing.rule import NO_TESTIMONY, Testimony, choose_layout, judge
 from cluster.topology.agreement import read_copy
 
 
@@ -71,10 +72,10 @@ def find_offline_layout(drives: Sequence[OfflineDrive]) -> Layout | None:
     return chosen
 
 
-def find_ended(formats: Mapping[Path, Format]) -> set[DriveId]:
+def find_ended(formats: Mapping[Path, Format], outside: Testimony = NO_TESTIMONY) -> set[DriveId]:
     """Returns those of these drives that have ended. Raises ConfigError if two of them have ended each other."""
     held = {form.drive: read_testimony(path) for path, form in formats.items()}
-    verdicts = {path: judge(form.drive, NO_TESTIMONY, held) for path, form in formats.items()}
+    verdicts = {path: judge(form.drive, outside, held) for path, form in formats.items()}
     rivals = [str(path) for path, verdict in verdicts.items() if verdict and verdict.is_rival]
     if rivals:
         raise ConfigError(
@@ -86,9 +87,11 @@ def find_ended(formats: Mapping[Path, Format]) -> set[DriveId]:
 
 @contextmanager
 def open_offline_drives(
-    paths: Sequence[Path], index_directories: Sequence[Path] = ()
+    paths: Sequence[Path], index_directories: Sequence[Path] = (), outside: Testimony = NO_TESTIMONY
 ) -> Iterator[OfflineDrives]:
     """Opens the drives in these directories read-only, and locks them against nodes until the block exits.
+
+    `outside` is what a state directory holds about them.
 
     Raises:
         ConfigError: There is no drive, a running node has one open, or they belong to different clusters.
@@ -104,9 +107,10 @@ def open_offline_drives(
     if not formats:
         raise ConfigError(f"no drive was found. {'; '.join(problems)}")
     _require_one_cluster(inspected)
-    marked = find_ended(
-        {path: found.format for path, found in zip(paths, inspected, strict=True) if found.format}
-    )
+    by_path = {
+        path: found.format for path, found in zip(paths, inspected, strict=True) if found.format
+    }
+    marked = find_ended(by_path, outside)
     with ExitStack() as stack:
         opener = _DriveOpener(index_directories, marked, stack, problems)
         for path, directory in zip(paths, inspected, strict=True):
@@ -114,12 +118,25 @@ def open_offline_drives(
                 opener.open(path, directory.format.drive)
             elif directory.content is DirectoryContent.DAMAGED:
                 opener.open(path, None)
+        problems += [
+            f"{drive.path} lacks later changes, so it may have deleted and outdated objects"
+            for drive in opener.drives
+            if drive.path in by_path and (drive.is_marked or _is_behind(drive, outside))
+        ]
         yield OfflineDrives(
             cluster=formats[0].cluster,
             drives=opener.drives,
             problems=problems,
             ancestors=formats[0].ancestors,
         )
+
+
+def _is_behind(drive: OfflineDrive, outside: Testimony) -> bool:
+    """Returns whether the index of a drive lacks a commit that a witness has seen."""
+    watermark = outside.watermarks.get(drive.drive or b"")
+    if watermark is None or drive.index is None:
+        return False
+    return int(drive.index.value(COMMIT_SEQ) or 0) < watermark.durable
 
 
 def _require_one_cluster(inspected: Sequence[FoundDirectory]) -> None:

@@ -32,6 +32,7 @@ class Fate(msgspec.Struct, frozen=True, array_like=True):
 
     generation: int
     cause: FateCause
+    author: int = 0  # identifies the state directory with which it was recorded
 
 
 class Testimony(msgspec.Struct, frozen=True):
@@ -46,6 +47,10 @@ class Testimony(msgspec.Struct, frozen=True):
         fate = self.fates.get(drive)
         return None if fate is None or fate.cause is FateCause.TAKEN_BACK else fate.cause
 
+    def knows_departure(self, drive: DriveId) -> bool:
+        """Returns whether the store has gone on without a drive."""
+        return self.find_ending(drive) in {FateCause.GIVEN_UP, FateCause.LEFT}
+
     def count_generations(self, drive: DriveId) -> int:
         """Returns the generation of a drive's fate, or 0."""
         return self.fates[drive].generation if drive in self.fates else 0
@@ -55,7 +60,7 @@ class Testimony(msgspec.Struct, frozen=True):
         has_ended = self.find_ending(drive) is not None
         if has_ended != (cause is FateCause.TAKEN_BACK):
             return self
-        fate = Fate(self.count_generations(drive) + 1, cause)
+        fate = Fate(self.count_generations(drive) + 1, cause, self.author)
         return replace(self, fates={**self.fates, drive: fate})
 
 
@@ -123,8 +128,8 @@ def _rank_watermark(watermark: CommitWatermark) -> tuple[int, int]:
     return watermark.durable, watermark.incarnation
 
 
-def _rank_fate(fate: Fate) -> tuple[int, int]:
-    return fate.generation, -list(FateCause).index(fate.cause)
+def _rank_fate(fate: Fate) -> tuple[int, int, int]:
+    return fate.generation, -list(FateCause).index(fate.cause), fate.author
 
 
 def judge(
@@ -151,8 +156,12 @@ def judge(
     newest = merge([outside, *on_drives.values()])
     if cause := newest.find_ending(drive):
         return DriveVerdict(Standing.ENDED, _ENDINGS[cause], cause is FateCause.LOST_COMMITS)
-    # The operator has accepted the loss of all commits that only an ended drive has seen.
-    witnesses = [held for other, held in on_drives.items() if not newest.find_ending(other)]
+    # The operator has accepted the loss of what only an ended drive has seen. Its own ending comes with new watermarks.
+    witnesses = [
+        held
+        for other, held in on_drives.items()
+        if not newest.find_ending(other) or held.knows_departure(other)
+    ]
     for testimony in (outside, *witnesses):
         watermark = testimony.watermarks.get(drive)
         if watermark is not None and (lost := find_rollback(watermark)):
@@ -172,8 +181,8 @@ def _are_rivals(
     def has_ended(witness: DriveId, drive: DriveId) -> bool:
         held = on_drives.get(witness, NO_TESTIMONY)
         is_later = outside.count_generations(drive) > held.count_generations(drive)
-        is_undone = is_later and outside.author == held.author
-        return held.find_ending(drive) in {FateCause.GIVEN_UP, FateCause.LEFT} and not is_undone
+        is_undone = is_later and outside.fates[drive].author == held.author
+        return held.knows_departure(drive) and not is_undone
 
     return one != other and has_ended(one, other) and has_ended(other, one)
 

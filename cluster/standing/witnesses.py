@@ -99,7 +99,7 @@ class Witnesses:
         ):
             self._late.add(drive)
         held = self.on_drives.get(drive, NO_TESTIMONY)
-        self.on_drives[drive] = merge([held, read_endings(drive, layout)])
+        self.on_drives[drive] = _add_fates(drive, held, read_endings(drive, layout))
 
     def judge(
         self, drive: DriveId, find_rollback: Callable[[CommitWatermark], str] = lambda _: ""
@@ -154,19 +154,17 @@ class Witnesses:
     def write_for(self, drive: DriveId) -> Testimony:
         """Returns what a drive's note is to hold.
 
-        An ended drive gains only its own ending. With those of others, it would pass for their rival.
+        An ended drive gains no fate but its own. With the endings of others, it would pass for their rival.
         """
         fate = self._find_fate(drive)
         held = self.on_drives.get(drive, NO_TESTIMONY)
         if fate.find_ending(drive):
-            return merge([held, fate])
+            told = _add_fates(drive, held, fate)
+            current = _select_watermarks(self.ledger, drive)
+            return replace(told, watermarks=current) if self.is_recording else told
         ledger = merge([self.ledger, held])
-        watermarks: Mapping[bytes, CommitWatermark] = {
-            other: watermark
-            for other, watermark in ledger.watermarks.items()
-            if other != drive and not ledger.find_ending(DriveId(other))
-        }
-        return Testimony(watermarks, ledger.fates, ledger.author if ledger.fates else 0)
+        author = ledger.author if ledger.fates else 0
+        return Testimony(_select_watermarks(ledger, drive), ledger.fates, author)
 
     def _find_fate(self, drive: DriveId) -> Testimony:
         """Returns the newest fate that any witness holds for a drive, and nothing else."""
@@ -176,3 +174,19 @@ class Witnesses:
     async def store(self) -> None:
         """Writes the ledger and the watermarks of the peers. See StateFile.store."""
         await self.file.store(msgspec.msgpack.encode(_StandingFile(self.ledger, self.peers)))
+
+
+def _add_fates(drive: DriveId, held: Testimony, fates: Testimony) -> Testimony:
+    """Adds fates to what a drive holds. If they end it, its watermarks are of a history that was given up."""
+    merged = merge([held, fates])
+    is_news = merged.knows_departure(drive) and not held.knows_departure(drive)
+    return replace(merged, watermarks={}) if is_news else merged
+
+
+def _select_watermarks(ledger: Testimony, witness: DriveId) -> Mapping[bytes, CommitWatermark]:
+    """Returns the watermarks of the drives that have not ended, except that of the `witness` itself."""
+    return {
+        drive: watermark
+        for drive, watermark in ledger.watermarks.items()
+        if drive != witness and not ledger.find_ending(DriveId(drive))
+    }

@@ -120,7 +120,10 @@ class LayoutAgreement:
     @property
     def has_outdated_copies(self) -> bool:
         """Whether a drive of this node has an older layout or none, as after it was offline during a change."""
-        return any(copy.epoch < self.current.epoch or not copy.data for copy in self._copies())
+        return any(
+            copy.epoch < self.current.epoch or not copy.data
+            for copy in self._list_receivers(self.current)
+        )
 
     async def refresh_copies(self) -> None:
         """Writes the layout in force to the node's drives, if any of their copies is outdated."""
@@ -255,8 +258,13 @@ class LayoutAgreement:
                 await copy.keep(layout.epoch, data)
 
         async with trio.open_nursery() as nursery:
-            for copy in self._copies():
+            for copy in self._list_receivers(layout):
                 nursery.start_soon(keep, copy)
+
+    def _list_receivers(self, layout: Layout) -> list[LayoutCopy]:
+        """Leaves out the drives that a layout gives up. With it, they could be neither taken back nor salvaged."""
+        given_up = layout.given_up if layout.recovery is not None else ()
+        return [copy for copy in self._copies() if copy.drive not in given_up]
 
 
 def read_copies(copies: Sequence[LayoutCopy]) -> tuple[list[Layout], list[Layout]]:

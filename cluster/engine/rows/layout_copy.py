@@ -30,7 +30,7 @@ class LayoutCopy:
         on_kept: Callable[[], None],
     ) -> None:
         """Gives the acceptor the holdings of the stored layout. `on_kept` is called when a later one takes effect."""
-        self._drive = drive
+        self.drive = drive
         self._acceptor = acceptor
         self._control = acceptor.control
         self._commits = commits
@@ -68,12 +68,12 @@ class LayoutCopy:
         batch = self._commits.batch
         batch.ctl |= {"epoch": b"%d" % epoch, "layout": data}
         if layout is None:  # the drive holds nothing until its node sends the layout again
-            await self._store(Holdings.stored(self._drive, None, self._written_holdings.record))
+            await self._store(Holdings.stored(self.drive, None, self._written_holdings.record))
             return
         # A forced recovery may have undone the state by which a reference check declared a body to be garbage.
         if layout.recovery is not None and layout.recovery.epoch > control.epoch:
             batch.recheck_garbage = True
-        holdings = self._written_holdings.under(self._drive, layout)
+        holdings = self._written_holdings.under(self.drive, layout)
         # A drive that takes over a vote must keep the promises of its predecessor, of which it knows only a bound.
         if self._acceptor.raise_floor(holdings.inherited_floor):
             batch.ctl["gc_floor"] = control.gc_floor.pack()

@@ -15,6 +15,7 @@ from cluster.base.errors import ConfigError, NotFoundError
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.drive import DriveState
 from cluster.node.startup import open_node
+from cluster.standing.drive_notes import read_standing
 from cluster.standing.rule import NO_TESTIMONY
 from cluster.state.config import Config
 from cluster.state.directory import CLOCK_JUMP_FILE, STANDING_FILE, NodeRecord, StateDirectory
@@ -140,9 +141,9 @@ async def test_a_damaged_note_condemns_no_drive(tmp_path):
 async def test_no_note_is_written_to_a_mount_point_whose_disk_has_gone(tmp_path):
     async with start(tmp_path) as node:
         second = tmp_path / "disk2/drive"
+        await node.registers.write_document(b"later", b"content")
         second.rename(tmp_path / "away")
         second.mkdir()
-        await node.registers.write_document(b"later", b"content")
         await node.slots.store_watermarks()
         assert not list(second.iterdir())
 
@@ -262,3 +263,24 @@ async def test_a_copy_that_has_only_served_reads_does_not_condemn_the_real_disk(
     (tmp_path / "away").rename(tmp_path / "disk3")
     async with start(tmp_path, (2, 3)) as node:
         assert [drive.state for drive in node.drives] == [ACTIVE, ACTIVE]
+
+
+async def test_a_disk_that_was_given_up_and_mounted_again_reveals_an_old_copy(tmp_path):
+    async with start(tmp_path):
+        pass
+    shutil.copytree(tmp_path / "disk1", tmp_path / "copy")
+    (tmp_path / "disk2").rename(tmp_path / "away")
+    async with start(tmp_path) as node:
+        await force_recovery(node.core, (await prepare_recovery(node.core))[0])
+    (tmp_path / "away").rename(tmp_path / "disk2")
+    async with start(tmp_path) as node:
+        survivor = node.drives[0].drive_id
+        last = node.slots.witnesses.acknowledged(survivor)
+        await until(
+            lambda: (
+                read_standing(tmp_path / "disk2/drive").watermarks.get(survivor, (0, 0))[1] >= last
+            )
+        )
+    swap(tmp_path / "disk1", tmp_path / "copy")
+    async with start(tmp_path) as node:
+        assert [drive.state for drive in node.drives] == [FAULTY, FAULTY]

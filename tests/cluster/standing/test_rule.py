@@ -47,6 +47,7 @@ CASES = {
     "one of several is ahead": (holds(), {B: holds(a=10), C: holds(a=11)}, ROLLED_BACK),
     "another drive is behind": (holds(b=99), {C: holds(b=99)}, None),
     "only an ended drive is ahead": (holds(b=GIVEN_UP), {B: holds(a=11)}, None),
+    "that drive has been told since": (holds(), {B: holds(a=11, b=GIVEN_UP)}, ROLLED_BACK),
     "it has itself ended that drive": (holds(), {A: holds(b=GIVEN_UP), B: holds(a=11)}, None),
     "the state directory has its ending": (holds(a=GIVEN_UP), {}, ENDED),
     "a drive has its ending": (holds(), {B: holds(a=LEFT)}, ENDED),
@@ -66,6 +67,11 @@ CASES = {
     "its rival has served with another state directory": (
         holds(a=BACK),
         {A: holds(b=GIVEN_UP), B: replace(holds(a=GIVEN_UP), author=2)},
+        RIVAL,
+    ),
+    "the state directory has only heard of its return": (
+        holds(a=replace(BACK, author=2)),
+        {A: holds(b=GIVEN_UP), B: holds(a=GIVEN_UP)},
         RIVAL,
     ),
     "two others are rivals": (holds(), {B: holds(c=GIVEN_UP), C: holds(b=GIVEN_UP)}, None),

@@ -117,3 +117,13 @@ def test_a_recovery_warns_that_a_rolled_back_drive_may_have_served(tmp_path):
         node.wait_logged("commits were lost")
         plan = node.storectl(*DRY_RUN)
         assert "IS UNDONE" in " ".join(plan.stdout.split()), plan
+
+
+def test_the_old_disk_can_be_salvaged_after_a_start_beside_the_current_one(node, tmp_path):
+    assert node.stop() == exits.OK
+    mount(node, 2)
+    node.start()
+    assert node.stop() == exits.OK
+    done = node.storectl("salvage", f"--drives={node.drive(2)}", f"--to={tmp_path / 'saved'}")
+    assert "lacks later changes" in done.stdout
+    assert list((tmp_path / "saved").rglob("deleted"))

@@ -173,7 +173,7 @@ def test_an_ended_drive_and_damage_in_different_places_lose_no_data(store, tmp_p
                     file.write(b"rotten")
     done = salvage(tmp_path, drives)  # the drives of a single node hold the master key in shares
     assert (done.status, done.bodies) == (exits.OK, store.bodies), done.report
-    assert len(done.report["warnings"]) == 2
+    assert len(done.report["warnings"]) == 3  # the format, the index and the ended drive
 
 
 def test_what_cannot_be_decoded_or_decrypted_is_listed(store, tmp_path):
