@@ -173,7 +173,7 @@ postgres: $(STAMP) clients debian-packages
 
 .cache/stores/bin/garage:
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/stores --override-channels --channel conda-forge \
-	  garage=2.2.0 seaweedfs=4.18
+	  garage=2.2.0 seaweedfs=4.18 rclone=1.73
 
 # MinIO's SDKs. They need go, mvn and npm on the PATH. The module of minio-go comes with its functional tests,
 # which are changed to run only the one that their argument names.

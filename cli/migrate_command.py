@@ -76,8 +76,15 @@ _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
     "--delete",
     "deletes",
     is_flag=True,
-    help="Delete the versions and settings that only TARGET has, and report such buckets. Never use this "
-    "after the cut-over.",
+    help="Make TARGET equal to SOURCE: delete the versions and settings that only TARGET has, report such buckets, "
+    "and overwrite tags, legal holds, settings and identities that differ. Never use this after the cut-over.",
+)
+@click.option(
+    "--accept-source",
+    "accepts_source",
+    is_flag=True,
+    help="Let --delete go on although a bucket of SOURCE is not the one that was copied before, as after a "
+    "restore. TARGET remembers the new one, so never put this into a regular job.",
 )
 @click.option(
     "--quick",
@@ -149,6 +156,8 @@ def migrate_command(
     from cli.minio.volume_reader.identities import read_identities  # noqa: PLC0415
     from cli.minio.volume_reader.source import VolumeSource  # noqa: PLC0415
 
+    if options["accepts_source"] and not options["deletes"]:
+        fail("--accept-source needs --delete", exits.USAGE)
     target = _url(target)
     report = MigrationReport(findings, version_ids)
     volume = _open_volume(source) if _names_directories(source) else None

@@ -20,6 +20,7 @@ from s3.objects.imports import (
     MAY_IMPORT,
     MAY_IMPORT_MARKER,
     MAY_IMPORT_TAGS,
+    PROVENANCE_QUERY,
     REPLICA,
     REPLICA_ATTRIBUTES,
 )
@@ -38,6 +39,7 @@ from s3.ops import (
     object_attributes,
     object_lock,
     objects,
+    provenance,
     replicas,
     tagging,
 )
@@ -737,6 +739,14 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
         parse=replicas.parse_replica_attributes,
         run=replicas.put_replica_attributes,
         accepts=BODY_CHECKSUMS | replicas.ATTRIBUTE_HEADERS,
+    ),
+    S3Operation(
+        "PutBucketProvenance",
+        "PUT",
+        BUCKET,
+        query=PROVENANCE_QUERY,
+        action="s3:PutBucketTagging",
+        run=provenance.put_bucket_provenance,
     ),
     S3Operation(
         "GetImportStatus",

@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
-import attrs
 import trio
 
 from cli.migrate.context import BucketMigration, Migration
+from cli.migrate.identification import identify_source, save_provenance
 from cli.migrate.keys import migrate_key
 from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
@@ -17,6 +17,11 @@ from s3.remote import RemoteError
 
 _Job = tuple[str, Sequence[ListedVersion], Sequence[ListedVersion]]  # key, originals, copies
 _KEYS_AHEAD = 1000  # so that the tasks have work while the next page is listed
+_OTHER_SOURCE = (
+    "The source does not seem to be the bucket that was copied here before, so --delete has changed nothing. If the "
+    "source has lost its data, restore it from the target first. Once it has everything that should be kept, run the "
+    "command a single time with --delete --accept-source."
+)
 _SURPLUS_BUCKET = (
     "Only the target has this bucket, and --delete leaves it alone. If it was deleted from the source, delete it from "
     "the target with its objects. Otherwise, name the buckets to copy."
@@ -34,11 +39,14 @@ async def migrate_bucket(run: Migration, name: str) -> None:
     try:
         originals = await run.source.listing(name, report)
         first = await originals.next()  # fails for a missing bucket, before anything is created
-        await prepare_bucket(bucket)
-        await _migrate_keys(bucket, first, originals)
-        # A setting that only the target has may stand in for one that the source could not read.
-        deletes = run.deletes and not bucket.has_gaps
-        await copy_settings(attrs.evolve(run, deletes=deletes), name)
+        if await identify_source(bucket):
+            await prepare_bucket(bucket)
+            await save_provenance(bucket)
+            await _migrate_keys(bucket, first, originals)
+            await copy_settings(bucket)
+            await save_provenance(bucket)
+        else:
+            run.report.add(Finding(is_loss=True, reason=_OTHER_SOURCE, bucket=name))
     except RemoteError as error:
         if not error.status:
             raise

@@ -3,6 +3,7 @@
 import attrs
 import trio
 
+from cli.migrate.provenance import Provenance
 from cli.migrate.report import Finding, MigrationReport
 from cli.migrate.source import MigrationSource
 from ext.remotes.listing import ListedVersion
@@ -16,6 +17,7 @@ class Migration:
     Attributes:
         parallel: How many keys are handled at once, and how many bodies are in transit at once.
         deletes: What the source does not have is deleted from the target.
+        accepts_source: The operator confirms source buckets that are not those which were copied before.
         is_quick: Versions that the target already has are not examined.
         verifies: The data of all versions is read from both sides and compared.
         is_dry_run: Nothing is changed.
@@ -28,6 +30,7 @@ class Migration:
     report: MigrationReport
     parallel: int = 16
     deletes: bool = False
+    accepts_source: bool = False
     is_quick: bool = False
     verifies: bool = False
     is_dry_run: bool = False
@@ -50,6 +53,9 @@ class BucketMigration:
         has_lock: The source bucket has Object Lock.
         has_order_keys: The source is a storectl cluster, so its version ids can be kept.
         has_gaps: The listing of the source has left something out, so what only the target has may be its copy.
+        is_new: The target did not have the bucket before this run.
+        provenance: The record that the target should have, or None if its versions are of unknown origin.
+        stored_provenance: The record that it has.
     """
 
     run: Migration
@@ -60,6 +66,9 @@ class BucketMigration:
     has_lock: bool = False
     has_order_keys: bool = False
     has_gaps: bool = False
+    is_new: bool = False
+    provenance: Provenance | None = None
+    stored_provenance: Provenance | None = None
 
     def report(
         self, reason: str, key: str, version: ListedVersion | None = None, *, is_loss: bool = True

@@ -2,15 +2,18 @@
 
 from collections.abc import Sequence
 
+import attrs
+from msgspec.structs import replace
+
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
 from cli.migrate.plan import may_keep_order, plan_key, portable_id
 from cluster.objects.model import NULL
-from ext.remotes.attributes import attribute_updates, read_attributes
+from ext.remotes.attributes import VersionAttributes, attribute_updates, read_attributes
 from ext.remotes.listing import ListedVersion, list_key
 from ext.remotes.steps import with_retries
 from s3.objects.imports import IMPORTED_TIME, IMPORTED_VERSION
-from s3.objects.lock import date_text
+from s3.objects.lock import COMPLIANCE, date_text
 from s3.remote import RemoteError, RemoteRequest
 
 _OVERTAKEN = (
@@ -26,6 +29,9 @@ _UNLISTED = (
     "stays, but may be outdated, and other keys in that directory may be missing. Delete all versions of that object "
     "in MinIO, or stop MinIO and migrate from its directories."
 )
+_OTHER_TAGS = "The copy has other tags, which stay because policies can depend on them. --delete replaces them."
+_HELD = "Only the copy has a legal hold. --delete lifts it."
+_COMPLIANT = "The copy has a COMPLIANCE retention, which cannot become the GOVERNANCE retention of its original."
 _NO_KMS_KEY = ". Create it with `storectl encryption-key create NAME`, and run the command again."
 
 
@@ -198,10 +204,12 @@ async def _update(
     wanted = await stored.attributes(await stored.head(), has_lock=bucket.has_lock)
     actual = await read_attributes(run.target, bucket.name, key, copy)
     if not wanted.metadata.items() <= actual.metadata.items():
-        if not bucket.is_versioned:  # it was replaced within the second, by the same data
+        # It was replaced within the second, by the same data. A new copy also has the tags of its original.
+        if not bucket.is_versioned and (run.deletes or wanted.tags == actual.tags):
             await _copy(bucket, key, original, copy)
             return
         bucket.report("The copy has other metadata than its original.", key, original)
+    wanted = _without_weakening(bucket, key, original, wanted, actual)
     updates = attribute_updates(bucket.name, key, copy, wanted, actual, run.target.now())
     if updates:
         run.report.counts.updated_versions += 1
@@ -211,6 +219,32 @@ async def _update(
     if wanted.lock.until_ms < actual.lock.until_ms:
         reason = "The copy is retained for longer than its original. A migration never shortens a retention."
         bucket.report(reason, key, original, is_loss=False)
+
+
+def _without_weakening(
+    bucket: BucketMigration,
+    key: str,
+    original: ListedVersion,
+    wanted: VersionAttributes,
+    actual: VersionAttributes,
+) -> VersionAttributes:
+    """Returns the attributes that a copy may get, and reports where they are not those of its original."""
+    run = bucket.run
+    lock = wanted.lock
+    now = run.target.now()
+    is_compliant = actual.lock.mode == COMPLIANCE and actual.lock.is_retained(now)
+    if is_compliant and lock.is_retained(now) and lock.mode != COMPLIANCE:
+        bucket.report(_COMPLIANT, key, original, is_loss=lock.until_ms > actual.lock.until_ms)
+        lock = replace(actual.lock, hold=lock.hold)
+    if run.deletes:
+        return attrs.evolve(wanted, lock=lock)
+    if actual.lock.hold and not lock.hold:
+        bucket.report(_HELD, key, original, is_loss=False)
+        lock = replace(lock, hold=True)
+    if wanted.tags != actual.tags:
+        lacks_tags = not wanted.tags.items() <= actual.tags.items()
+        bucket.report(_OTHER_TAGS, key, original, is_loss=lacks_tags)
+    return attrs.evolve(wanted, tags=actual.tags, lock=lock)
 
 
 async def _record(bucket: BucketMigration, key: str, original: ListedVersion, new_id: str) -> None:

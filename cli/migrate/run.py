@@ -17,7 +17,7 @@ from cli.migrate.context import Migration
 from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.importing import import_identities, import_quotas
 from cli.migrate.output import print_report, show_progress
-from cli.migrate.server import ServerSource
+from cli.migrate.server import ONE_ACCOUNT, ServerSource
 from cli.migrate.settings import report_unlike_minio
 from cli.migrate.source import MigrationSource
 from cli.output.console import paragraph, print_json
@@ -79,7 +79,8 @@ def run_migration(
     else:
         print_report(run.report, is_dry_run=run.is_dry_run)
         if is_complete and not run.is_dry_run:
-            paragraph("Everything was carried over.")
+            scope = " in these buckets" if (ONE_ACCOUNT, False) in run.report.groups else ""
+            paragraph(f"Everything{scope} was carried over.")
     if interruption is not None:
         fail(interruption.message, interruption.status)
     raise SystemExit(exits.OK if is_complete else exits.FAILED)
@@ -117,6 +118,8 @@ async def migrate_store(
                 await _check_credentials(run.source)
             names = buckets or await run.source.bucket_names()
             is_from_minio = minio is not None or await run.source.is_minio(names)
+            if not buckets and (unlisted := await run.source.unlisted_buckets(names)):
+                run.report.add(unlisted)
         except RemoteError as error:
             return Interruption(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
         run = attrs.evolve(run, is_from_minio=is_from_minio)

@@ -1,7 +1,7 @@
 """Reads from an S3 server what a migration needs."""
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 
 import attrs
@@ -9,6 +9,7 @@ import msgspec
 
 from cli.migrate.minio.detection import is_minio
 from cli.migrate.plan import portable_id
+from cli.migrate.provenance import BucketBirth
 from cli.migrate.report import Finding
 from cli.migrate.source import MigrationSource, OriginalVersion, SourceListing
 from ext.minio.capacity import MinioQuota
@@ -22,7 +23,7 @@ from ext.remotes.attributes import (
 )
 from ext.remotes.listing import KeyListing, ListedVersion, list_key
 from ext.remotes.steps import with_retries
-from s3.objects.imports import SLASHES_HEADER, TAKES_IMPORTS
+from s3.objects.imports import CREATED_HEADER, OTHER_ACCOUNTS, SLASHES_HEADER, TAKES_IMPORTS
 from s3.objects.lock import Lock
 from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteRequest, RemoteResponse, RemoteS3
@@ -32,6 +33,11 @@ _CUSTOMER_KEY = (
     "The source refuses to send this version. That is normal if it is encrypted with a client's key (SSE-C); copy "
     "it with a program that has the key."
 )
+_OTHER_ACCOUNTS = (
+    "Other accounts of the source have buckets, which this key cannot see. Copy them with a key of each account. To "
+    "copy only the buckets of this account, name them."
+)
+ONE_ACCOUNT = "Only the buckets of this key's account were examined. Other accounts may have more."
 
 
 class ServerSource(MigrationSource):
@@ -42,6 +48,7 @@ class ServerSource(MigrationSource):
         self.access_key = server.access_key
         # For each bucket, whether it is known to allow reading tags, and to announce them in x-amz-tagging-count.
         self._counts_tags: dict[str, bool] = {}
+        self._creation_dates: dict[str, str] = {}  # from the last ListBuckets
 
     async def aclose(self) -> None:
         """Closes the idle connections."""
@@ -50,7 +57,32 @@ class ServerSource(MigrationSource):
     async def bucket_names(self) -> list[str]:
         """Sends ListBuckets."""
         listing = await self._server.document(RemoteRequest("GET"), "ListAllMyBucketsResult")
-        return [bucket.get("Name") or "" for bucket in listing.child("Buckets").all("Bucket")]
+        self._creation_dates = {
+            bucket.get("Name") or "": bucket.get("CreationDate") or ""
+            for bucket in listing.child("Buckets").all("Bucket")
+        }
+        return list(self._creation_dates)
+
+    async def unlisted_buckets(self, listed: Sequence[str], /) -> Finding | None:
+        """Asks a storectl about its other accounts. It tells only the default account."""
+        request = RemoteRequest("GET", headers={OTHER_ACCOUNTS: "ask"})
+        headers, _ = await with_retries(partial(self._server.call, request))
+        answer = headers.get(OTHER_ACCOUNTS)
+        if answer == "true":
+            return Finding(is_loss=True, reason=_OTHER_ACCOUNTS, subject="the list of buckets")
+        if answer is None and (not listed or await self.has_order_keys(listed[0])):
+            return Finding(is_loss=False, reason=ONE_ACCOUNT, subject="the list of buckets")
+        return None
+
+    async def birth(self, bucket: str, /, *, is_minio: bool) -> BucketBirth:
+        """Asks a storectl, and otherwise uses what `bucket_names` has read."""
+        headers = await self._head_bucket(bucket)
+        if (created := headers.get(CREATED_HEADER, "")).isdecimal():
+            return BucketBirth(int(created), is_reliable=True)
+        with suppress(ValueError):
+            created_ms = max(0, date_ms(self._creation_dates.get(bucket, "")))
+            return BucketBirth(created_ms, is_reliable=is_minio or TAKES_IMPORTS in headers)
+        return BucketBirth()
 
     async def is_minio(self, buckets: Sequence[str], /) -> bool:
         """Judges by the responses."""

@@ -4,6 +4,7 @@ from functools import partial
 
 from cli.migrate.attributes import portable_key_id
 from cli.migrate.context import BucketMigration, Migration
+from cli.migrate.provenance import Provenance, setting_digest, weakens_lock
 from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
 from cli.migrate.source import MigrationSource
@@ -31,6 +32,13 @@ _SETTINGS = (
 # These name targets or roles of the source, which mean nothing here.
 _NOT_PORTABLE = frozenset({"notification", "replication", "logging"})
 _DELETABLE = frozenset({"encryption", "tagging", "cors", "lifecycle", "website", "policy"})
+_GRANTING_OR_EXPIRING = frozenset({"cors", "lifecycle", "website", "policy"})
+_BLOCK = "publicAccessBlock"
+_CHANGED = (
+    "This setting differs, and may have been set or removed in the target on purpose, so it stays as it is. --delete "
+    "replaces it."
+)
+_STRICTER = "This setting is stricter in the target, and stays so. --delete replaces it."
 _PUBLIC_GROUPS = ("/AllUsers", "/AuthenticatedUsers")
 _IDS_CHANGE = (
     "The target has not finished its upgrade, so null versions and the versions of MinIO get new ids. To keep them, "
@@ -107,15 +115,17 @@ async def _prepare_versioning(bucket: BucketMigration, status: str, wanted: str)
     bucket.is_suspended = wanted == "Suspended"
 
 
-async def copy_settings(run: Migration, name: str) -> None:
+async def copy_settings(bucket: BucketMigration) -> None:
     """Copies the settings of a bucket, and reports those that fail. Raises RemoteError if a server is down."""
+    run = bucket.run
+    name = bucket.name
     steps = {
         "versioning": partial(_copy_versioning, run, name),
         "acl": partial(_check_acl, run, name),
     }
-    steps |= {setting: partial(_copy_setting, run, name, setting) for setting in _SETTINGS}
+    steps |= {setting: partial(_copy_setting, bucket, setting) for setting in _SETTINGS}
     if run.is_from_minio:
-        steps["publicAccessBlock"] = partial(_ignore_public_acls, run, name)
+        steps[_BLOCK] = partial(_ignore_public_acls, run, name)
     for setting, step in steps.items():
         try:
             await step()
@@ -142,21 +152,79 @@ async def _check_acl(run: Migration, name: str) -> None:
         _report(run, name, "acl", "ACLs are not copied. Grant the same access by a bucket policy.")
 
 
-async def _copy_setting(run: Migration, name: str, setting: str) -> None:
-    original = await run.source.setting(name, setting)
-    if original is None:
-        if setting in _DELETABLE and await _read_target(run, name, setting) is not None:
-            await _remove(run, name, setting)
-    elif setting in _NOT_PORTABLE and not (setting == "notification" and run.shares_targets):
+async def _copy_setting(bucket: BucketMigration, setting: str) -> None:
+    run = bucket.run
+    name = bucket.name
+    wanted = await run.source.setting(name, setting)
+    if wanted is None and setting not in _DELETABLE:
+        return
+    if setting in _NOT_PORTABLE and not (setting == "notification" and run.shares_targets):
         _report(run, name, setting, "This setting names other systems, and is not copied.")
-    elif setting == "policy" and run.is_from_minio:
-        await _translate_policy(run, name, original.text)
-    elif setting == "policy":
-        await _write(run, name, setting, original.text.encode())
+        return
+    if wanted is not None and setting == "policy" and run.is_from_minio:
+        wanted = await _translate_policy(run, name, wanted.text)
+        if wanted is None:
+            return
+    actual = await _read_target(run, name, setting)
+    if setting_digest(wanted) != setting_digest(actual):
+        if not await _change(bucket, setting, wanted, actual):
+            return
+        actual = await _read_target(run, name, setting)
+    if (known := bucket.provenance) is not None:
+        digests = {**known.settings, setting: setting_digest(actual)}
+        bucket.provenance = Provenance(known.created_ms, digests)
+
+
+async def _change(
+    bucket: BucketMigration, setting: str, wanted: Element | None, actual: Element | None
+) -> bool:
+    """Changes a setting that differs, and returns True, or else reports why it stays."""
+    run = bucket.run
+    name = bucket.name
+    # A setting that only the target has may stand in for one that the source could not read.
+    if wanted is None and (bucket.has_gaps or not run.deletes):
+        reason = "Only the target has this setting. --delete removes it."
+        _report(run, name, setting, reason, is_loss=False)
+        return False
+    if wanted is None:
+        if not run.is_dry_run:
+            await _call(run.target, RemoteRequest("DELETE", name, query={setting: ""}))
+        return True
+    if not (run.deletes or bucket.is_new):
+        if setting == _BLOCK:
+            wanted = _with_blocks_of(bucket, wanted, actual)
+        elif setting == "object-lock":
+            if weakens_lock(wanted, actual):
+                _report(
+                    run, name, setting, _STRICTER, is_loss=weakens_lock(actual or wanted, wanted)
+                )
+                return False
+        elif not _is_untouched(bucket.provenance, setting, actual):
+            _report(run, name, setting, _CHANGED)
+            return False
+    if setting == "policy":
+        await _write(run, name, setting, wanted.text.encode())
     elif setting == "lifecycle":
-        await _copy_lifecycle(run, name, original)
+        await _copy_lifecycle(run, name, wanted)
     else:
-        await _write(run, name, setting, document(original.name, _content_of(original)))
+        await _write(run, name, setting, document(wanted.name, _content_of(wanted)))
+    return True
+
+
+def _is_untouched(known: Provenance | None, setting: str, actual: Element | None) -> bool:
+    """Returns whether a setting of the target is as the last run has left it, or cannot have been a restriction."""
+    if known is None:
+        return actual is None and setting not in _GRANTING_OR_EXPIRING
+    return known.settings.get(setting, "") == setting_digest(actual)
+
+
+def _with_blocks_of(bucket: BucketMigration, wanted: Element, actual: Element | None) -> Element:
+    """Returns the blocks of public access that either side has, and reports if the target has more."""
+    blocks = {child.name for child in wanted.children if child.text.strip() == "true"}
+    own = {child.name for child in (actual or wanted).children if child.text.strip() == "true"}
+    if own - blocks:
+        _report(bucket.run, bucket.name, _BLOCK, _STRICTER, is_loss=False)
+    return Element(wanted.name, children=[Element(name, "true") for name in sorted(blocks | own)])
 
 
 async def _ignore_public_acls(run: Migration, name: str) -> None:
@@ -169,26 +237,18 @@ async def _ignore_public_acls(run: Migration, name: str) -> None:
         await _write(run, name, "publicAccessBlock", body)
 
 
-async def _translate_policy(run: Migration, name: str, text: str) -> None:
+async def _translate_policy(run: Migration, name: str, text: str) -> Element | None:
     has_versions = bool(await _versioning(run.source, name))
     try:
         policy = translate_bucket_policy(text, name, has_versions=has_versions)
     except PolicyError as error:
         _report(run, name, "policy", f"This setting was not copied. It cannot be read: {error}")
-        return
-    await _write(run, name, "policy", policy.text.encode())
+        return None
     for reason in policy.losses:
         _report(run, name, "policy", reason)
     for reason in policy.notes:
         _report(run, name, "policy", reason, is_loss=False)
-
-
-async def _remove(run: Migration, name: str, setting: str) -> None:
-    if not run.deletes:
-        reason = "Only the target has this setting. --delete removes it."
-        _report(run, name, setting, reason, is_loss=False)
-    elif not run.is_dry_run:
-        await _call(run.target, RemoteRequest("DELETE", name, query={setting: ""}))
+    return Element("policy", policy.text)
 
 
 async def _copy_lifecycle(run: Migration, name: str, original: Element) -> None:

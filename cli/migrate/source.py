@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
+from cli.migrate.provenance import BucketBirth
 from cli.migrate.report import Finding
 from ext.remotes.attributes import VersionAttributes
 from ext.remotes.listing import ListedKey, ListedVersion
@@ -57,6 +58,14 @@ class MigrationSource(abc.ABC):
     @abc.abstractmethod
     async def bucket_names(self) -> list[str]:
         """Returns the names of all buckets."""
+
+    async def unlisted_buckets(self, _listed: Sequence[str], /) -> Finding | None:
+        """Returns what there is to say about buckets that `bucket_names` has left out."""
+        return None
+
+    async def birth(self, _bucket: str, /, *, is_minio: bool) -> BucketBirth:
+        """Returns when a bucket was created."""
+        return BucketBirth()
 
     @abc.abstractmethod
     async def is_minio(self, buckets: Sequence[str], /) -> bool:

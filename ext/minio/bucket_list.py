@@ -21,7 +21,7 @@ async def _list_buckets(context: Context, request: S3Request) -> Response:
     own_buckets = await find_own_buckets(context, request, partial(_is_shown, request))
     if not (own_buckets or request.query.pairs or request.access.allows(Need(_LIST_ALL, ""))):
         raise S3Error("AccessDenied")
-    return bucket_list_response(request, own_buckets)
+    return await bucket_list_response(context, request, own_buckets)
 
 
 def _is_shown(request: S3Request, bucket: str) -> bool:

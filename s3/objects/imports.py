@@ -33,7 +33,12 @@ CHANGED = "x-amz-storectl-changed"
 TAKES_IMPORTS = "x-amz-storectl-imports"  # in the response to HeadBucket
 WITH_IDS = "2"  # its value if the server accepts all forms of the header IMPORTED_VERSION
 CALLER_ACCOUNT = "x-amz-storectl-caller-account"  # there too, unless the request is unsigned
-# "keep" or "drop", there and in CreateBucket (ADR 97). A server that always keeps them ignores it.
+CREATED_HEADER = "x-amz-storectl-created"  # likewise; in milliseconds since 1970
+PROVENANCE_HEADER = "x-amz-storectl-provenance"  # likewise, if PutBucketProvenance has set it
+PROVENANCE_QUERY = "storectl-provenance"  # the sub-resource of that operation, with the value
+# In ListBuckets, it asks whether other accounts have buckets. The response has "true" or "false".
+OTHER_ACCOUNTS = "x-storectl-other-accounts"
+# "keep" or "drop", in HeadBucket and in CreateBucket (ADR 97). A server that always keeps them ignores it.
 SLASHES_HEADER = "x-storectl-leading-slashes"
 REPLICA_ATTRIBUTES = "storectl-replica"  # the sub-resource of PutReplicaAttributes
 IMPORT_STATUS = "storectl-import"  # the sub-resource of GetImportStatus; its value names a bucket

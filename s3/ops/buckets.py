@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from cluster.base.errors import BucketDeletedError, ExistsError
+from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Versioning
 from s3.authorization.arguments import acl_arguments
 from s3.buckets.fixed_settings import find_fixed_settings
@@ -22,9 +23,17 @@ from s3.buckets.ownership import (
 )
 from s3.buckets.settings import BucketSettings, PublicBlock, encode_settings, settings_of
 from s3.errors import S3Error, invalid_argument
-from s3.objects.imports import CALLER_ACCOUNT, TAKES_IMPORTS, WITH_IDS
+from s3.objects.imports import (
+    CALLER_ACCOUNT,
+    CREATED_HEADER,
+    OTHER_ACCOUNTS,
+    PROVENANCE_HEADER,
+    TAKES_IMPORTS,
+    WITH_IDS,
+)
 from s3.objects.lock import LockDefaults
 from s3.objects.tags import MAX_BUCKET_TAGS, parse_tag_set
+from s3.ops.provenance import PROVENANCE_SETTING
 from s3.policies.acl import account_xml, acl_of_headers, bind, names_grantees, without_owner
 from s3.protocol.documents import parse_boolean, parse_document
 from s3.protocol.messages import Response
@@ -86,7 +95,7 @@ async def list_buckets(context: Context, request: S3Request) -> Response:
     buckets = await find_own_buckets(
         context, request, lambda name: request.access.allows(Need(request.target.action, name))
     )
-    return bucket_list_response(request, buckets)
+    return await bucket_list_response(context, request, buckets)
 
 
 async def find_own_buckets(
@@ -116,7 +125,9 @@ async def find_own_buckets(
     return buckets
 
 
-def bucket_list_response(request: S3Request, buckets: Sequence[ListedBucket]) -> Response:
+async def bucket_list_response(
+    context: Context, request: S3Request, buckets: Sequence[ListedBucket]
+) -> Response:
     """Formats the result of `find_own_buckets`."""
     owner = request.identity.owner
     limit = _bucket_limit(request)
@@ -129,7 +140,21 @@ def bucket_list_response(request: S3Request, buckets: Sequence[ListedBucket]) ->
     if len(buckets) > limit:
         xml += element("ContinuationToken", buckets[limit - 1].name)
     xml += element("Prefix", request.query.get("prefix"))
-    return xml_response("ListAllMyBucketsResult", xml)
+    response = xml_response("ListAllMyBucketsResult", xml)
+    # The other accounts are tenants, which must not learn of each other.
+    if request.headers.get(OTHER_ACCOUNTS.encode()) and owner == DEFAULT_ACCOUNT:
+        answer = b"true" if await _has_other_owners(context, owner) else b"false"
+        response.headers.append((OTHER_ACCOUNTS.encode(), answer))
+    return response
+
+
+async def _has_other_owners(context: Context, owner: str) -> bool:
+    after = ""
+    while page := await context.objects.list_buckets(prefix="", after=after, limit=_MOST_READ):
+        if any(bucket.owner != owner for bucket in page):
+            return True
+        after = page[-1].name
+    return False
 
 
 def _bucket_limit(request: S3Request) -> int:
@@ -271,6 +296,9 @@ async def head_bucket(context: Context, request: S3Request) -> Response:
     ]
     if request.identity.access_key:
         headers.append((CALLER_ACCOUNT.encode(), request.identity.owner.encode()))
+        headers.append((CREATED_HEADER.encode(), b"%d" % bucket.created_ms))
+        if provenance := PROVENANCE_SETTING.of(bucket):
+            headers.append((PROVENANCE_HEADER.encode(), provenance.text.encode()))
     return Response(status=200, headers=headers)
 
 

@@ -1,11 +1,16 @@
 """Applies MinIO's identities and quotas to the target, through its admin socket or its admin listener."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
+
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from cli.client import send_request
 from cli.declared.current import read_users, without_ldap
 from cli.declared.ldap import read_ldap
+from cli.declared.model import Declaration
 from cli.declared.planning import plan_declaration
 from cli.declared.steps import given
 from cli.migrate.context import Migration
@@ -18,6 +23,10 @@ from cluster.admin.api.buckets import ListAllBuckets, SetBucketQuota
 from cluster.base.errors import ConfigError
 from s3.remote import RemoteError
 
+_DIFFERS = (
+    "This differs from MinIO, and may have been revoked or restricted in the target on purpose, so it stays as it is. "
+    "--delete carries it over."
+)
 _NOT_IN_EXPORT = (
     "This exists only in the target. If it was removed from MinIO since an earlier run, "
     "remove it here, too."
@@ -27,7 +36,9 @@ _NOT_IN_EXPORT = (
 def import_identities(run: Migration, export: IamExport, state: Path | None) -> None:
     """Brings policies, groups, users and keys to the state of the export. It blocks, and deletes none of them.
 
-    It stops at the first step that fails, so that no key is created for a user who lacks a Deny. Raises OSError.
+    Once the target has one of these users, a difference may be a revocation there. Only a run that deletes then does
+    more than disable. It stops at the first step that fails, so that no key is created for a user who lacks a Deny.
+    Raises OSError.
     """
     subject = ""
     now_ms = int(run.target.now() * 1000)
@@ -41,9 +52,14 @@ def import_identities(run: Migration, export: IamExport, state: Path | None) -> 
         if entries:
             _report_surplus(run, _only_in_directory(state, imported))
         _report_surplus(run, _only_in_store(state, imported))
-        for step in plan_declaration(
-            state, imported.declaration, Path(), environment=imported.secrets
-        ):
+        plan = partial(plan_declaration, state, directory=Path(), environment=imported.secrets)
+        steps = plan(imported.declaration)
+        earlier = None if run.deletes else _imported_part(state, imported.declaration)
+        kept = set() if earlier is None else {step.subject for step in plan(earlier)}
+        for step in steps:
+            if step.subject in kept and (step.verb, step.details) != ("change", ("+ disabled",)):
+                run.report.add(Finding(is_loss=True, reason=_DIFFERS, subject=step.subject))
+                continue
             subject = step.subject
             if not run.is_dry_run:
                 step.run()
@@ -51,6 +67,17 @@ def import_identities(run: Migration, export: IamExport, state: Path | None) -> 
     except (AdminError, ConfigError) as error:
         reason = f"The import of the identities stopped, and is incomplete: {error}"
         run.report.add(Finding(is_loss=True, reason=reason, subject=subject or "identities"))
+
+
+def _imported_part(state: Path | None, declared: Declaration) -> Declaration | None:
+    """Returns what an earlier run has imported, judging by the users and LDAP groups that the target has."""
+    if declared.ldap and (current := read_ldap(state)):
+        users = given(current.users, {}).keys() & given(declared.ldap.users, {})
+        if users or given(current.groups, {}).keys() & given(declared.ldap.groups, {}):
+            return declared
+    if read_users(state).keys() & given(declared.users, {}):
+        return replace(declared, ldap=UNSET)  # the directory may have been connected since
+    return None
 
 
 def _report_surplus(run: Migration, subjects: Iterable[str]) -> None:

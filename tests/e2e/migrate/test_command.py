@@ -89,8 +89,8 @@ def test_everything_is_carried_over_and_a_second_run_catches_up(stores, tmp_path
         Bucket="locked", Key="kept", Retention=longer, BypassGovernanceRetention=True
     )
     report = migrate(*stores.nodes, *BUCKETS, "--verify")
-    assert (report["counts"]["copied_versions"], report["counts"]["updated_versions"]) == (2, 3)
-    assert findings(report) == [(False, "parts"), (False, None)]
+    assert (report["counts"]["copied_versions"], report["counts"]["updated_versions"]) == (2, 1)
+    assert set(findings(report)) == {(False, key) for key in ("held", "described", "parts", None)}
     assert migrate(*stores.nodes, *BUCKETS, "--delete")["findings"] == []
     assert_equal(stores, *BUCKETS)
 
@@ -139,8 +139,92 @@ def test_what_is_not_carried_over_is_reported_and_newer_data_stays(stores, tmp_p
     assert new.get_object(Bucket="partly", Key="newer")["Body"].read().startswith(b"written")
 
     target.storectl("encryption-key", "create", "only-there").check_returncode()
-    migrate(source, target, "partly", "--delete")
+    migrate(source, target, "partly", "--delete")  # the older bucket, which shares a version
     assert_equal(stores, "partly")
+
+
+def test_a_bucket_that_was_created_anew_does_not_empty_its_backup(stores):
+    (source, target), old, new = stores.nodes, stores.old, stores.new
+    old.create_bucket(Bucket="anew")
+    for key in "ab":
+        old.put_object(Bucket="anew", Key=key, Body=b"data")
+    migrate(source, target, "anew", "--delete")
+    backup = snapshot(new, "anew")
+    for key in "ab":
+        old.delete_object(Bucket="anew", Key=key)
+    old.delete_bucket(Bucket="anew")
+    migrate(target, source, "anew")
+    old.delete_object(Bucket="anew", Key="b")  # as if the restore had been interrupted
+    migrate(source, target, "anew")
+    (finding,) = migrate(source, target, "anew", "--delete", status=1)["findings"]
+    assert "--accept-source" in finding["reason"]
+    assert snapshot(new, "anew") == backup
+    migrate(source, target, "anew", "--delete", "--accept-source")
+    old.delete_object(Bucket="anew", Key="a")
+    migrate(source, target, "anew", "--delete")
+    assert snapshot(new, "anew")["keys"] == {}
+
+
+def test_a_run_that_does_not_delete_keeps_what_the_target_has_restricted(stores):
+    old, new, at = stores.old, stores.new, {"Bucket": "narrow"}
+
+    def restrict(s3, days, block):
+        rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": days}}
+        lock = {"ObjectLockEnabled": "Enabled", "Rule": rule}
+        s3.put_object_lock_configuration(**at, ObjectLockConfiguration=lock)
+        s3.put_public_access_block(**at, PublicAccessBlockConfiguration={block: True})
+
+    def publish(key):
+        grant = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+        statement = grant | {"Resource": f"arn:aws:s3:::narrow/{key}"}
+        old.put_bucket_policy(**at, Policy=json.dumps({"Statement": [statement]}))
+
+    old.create_bucket(**at, ObjectLockEnabledForBucket=True)
+    old.put_object(**at, Key="k", Body=b"data", Tagging="public=yes")
+    restrict(old, 1, "BlockPublicAcls")
+    for key in "first", "k":  # a change of the source alone is carried over
+        publish(key)
+        assert migrate(*stores.nodes, "narrow")["findings"] == []
+        assert_equal(stores, "narrow")
+    restrict(new, 2, "RestrictPublicBuckets")
+    new.delete_bucket_policy(**at)
+    new.delete_object_tagging(**at, Key="k")
+    new.put_object_legal_hold(**at, Key="k", LegalHold={"Status": "ON"})
+    restricted = snapshot(new, "narrow")
+    for _ in range(2):
+        groups = migrate(*stores.nodes, "narrow", status=1)["findings"]
+        named = [one.get("subject") or one["key"] for group in groups for one in group["examples"]]
+        assert sorted(named) == ["k", "k", "object-lock", "policy", "publicAccessBlock"]
+        assert snapshot(new, "narrow") == restricted
+        blocks = new.get_public_access_block(**at)["PublicAccessBlockConfiguration"]
+        assert blocks["RestrictPublicBuckets"]
+        assert blocks["BlockPublicAcls"]
+    assert migrate(*stores.nodes, "narrow", "--delete")["findings"] == []
+    assert_equal(stores, "narrow")
+
+
+def test_the_buckets_of_other_accounts_fail_a_run_that_names_no_bucket(stores, tmp_path):
+    source, target = stores.nodes
+    assert (
+        "Other accounts" not in run_to_end(migration(source, target, "--dry-run", "--quick")).stdout
+    )
+    (tmp_path / "secret").write_text(source.secret_key)
+    (tmp_path / "secret").chmod(0o600)
+    for command in (
+        "account create sales",
+        "user add app --account=sales --policy=readwrite",
+        f"key create app --access-key=app-key --secret-file={tmp_path}/secret",
+    ):
+        source.storectl(*command.split()).check_returncode()
+    tenant = SimpleNamespace(
+        endpoint=source.endpoint, access_key="app-key", secret_key=source.secret_key
+    )
+    with closing(connect(tenant)) as s3:
+        s3.create_bucket(Bucket="contracts")
+    first = migrate(source, target, "--dry-run", "--quick", status=1)["findings"][0]
+    assert (first["is_loss"], first["reason"].startswith("Other accounts")) == (True, True)
+    done = run_to_end(migration(tenant, target))
+    assert done.stdout.endswith("Everything in these buckets was carried over.\n")
 
 
 def test_a_bucket_that_only_the_target_has_is_kept_and_fails_a_run_that_deletes(stores):
@@ -168,7 +252,8 @@ def test_the_copy_that_a_user_has_made_of_an_unreadable_object_is_not_deleted(st
     with closing(Client(source.endpoint, source.access_key, source.secret_key)) as client:
         assert client.ask("PUT", "/secret/key", b"data", headers=headers)[0] == 200
     stores.new.put_object(Bucket="secret", Key="key", Body=b"data")
-    (finding,) = migrate(source, target, "secret", "--delete", status=1)["findings"]
+    report = migrate(source, target, "secret", "--delete", "--accept-source", status=1)
+    (finding,) = report["findings"]
     assert "SSE-C" in finding["reason"]
     assert stores.new.get_object(Bucket="secret", Key="key")["Body"].read() == b"data"
 

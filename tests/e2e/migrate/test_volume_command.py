@@ -1,5 +1,6 @@
 """`storectl migrate` from the sample volumes into a real node. tests/interop/test_migrated_volume.py runs MinIO."""
 
+import json
 import shutil
 from contextlib import closing
 
@@ -66,6 +67,13 @@ def test_damaged_data_is_skipped_and_is_migrated_once_it_is_restored(node, s3, t
     counts = migrate(as_source(drives), node, "--state", node.state, "--verify")["counts"]
     assert counts["copied_bytes"] == counts["updated_versions"] == counts["identity_changes"] == 0
     assert file_states(drives) == before
+
+    user = json.loads(node.storectl("user", "list", "--json").stdout)[0]["user"]
+    node.storectl("user", "disable", user).check_returncode()
+    again = as_source(drives), node, "--state", node.state, "--quick"
+    report = migrate(*again, status=1)
+    assert (report["counts"]["identity_changes"], list(losses(report))) == (0, [f"user {user}"])
+    assert migrate(*again, "--delete", status=None)["counts"]["identity_changes"] == 1
     assert str(1 << 30) in node.storectl("bucket", "list", "--json").stdout
     for key, statuses in {
         "ann": [200, 200], "bob": [200, 403], "eve": [403, 403], "of-ann": [403, 200], "of-root": [200, 200],

@@ -40,6 +40,7 @@ ROUTES = {
     ("POST", "/bucket/some/key?uploads", IMPORTED): ["PutObject", "ReplicateObject"],
     ("DELETE", "/bucket/some/key", IMPORTED): ["DeleteObject", "ReplicateDelete"],
     ("PUT", "/bucket/some/key?storectl-replica", ((b"x-amz-storectl-version", b"1" * 32),)): ["ReplicateObject"],
+    ("PUT", "/bucket?storectl-provenance=created"): ["PutBucketTagging"],
     ("HEAD", "/bucket"): ["ListBucket"],
     ("DELETE", "/bucket"): ["DeleteBucket"],
     ("GET", "/bucket"): ["ListBucket"],

@@ -55,9 +55,9 @@ def run_to_end(command):
 
 
 def migrate(source, target, *arguments, status=0, **urls):
-    """Runs a migration, and returns its report."""
+    """Runs a migration, and returns its report. A `status` of None allows any."""
     done = run_to_end(migration(source, target, *arguments, "--json", **urls))
-    assert done.returncode == status, done.stdout + done.stderr
+    assert status in {None, done.returncode}, done.stdout + done.stderr
     return json.loads(done.stdout)
 
 

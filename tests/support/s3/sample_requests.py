@@ -132,6 +132,7 @@ def _sample(operation):
         else {}
     )
     query |= {"partNumber": "2"} if name.startswith("UploadPart") else {}
+    query |= {operation.query: "created"} if name == "PutBucketProvenance" else {}
     query |= {"list-type": "2"} if name == "ListObjectsV2" else {}
     headers = {"x-amz-copy-source": "bkt/a%20b"} if "Copy" in name else {}
     headers |= {"x-amz-object-attributes": "ETag"} if name == "GetObjectAttributes" else {}
