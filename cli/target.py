@@ -118,6 +118,14 @@ def announce_found_node() -> None:
         click.echo(f"This concerns the store of the node at {escaped(str(state))}.", err=True)
 
 
+def address_arguments(state: Path | None) -> list[str]:
+    """Returns the options with which a later command addresses the same node as the running one."""
+    if state is not None:
+        return ["--state", str(state.absolute())]
+    flags = click.get_current_context().meta.get(_FLAGS, {})
+    return [f"--{name.replace('_', '-')}={value}" for name, value in flags.items()]
+
+
 def fail_without_node(ending: str) -> NoReturn:
     """Ends a command that has no node to address. `ending` completes the advice to name a state directory."""
     advice = f"name the node's state directory with --state DIR or STORECTL_STATE{ending}"

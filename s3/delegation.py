@@ -15,6 +15,8 @@ import trio
 from cluster.base.errors import NotFoundError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Reader
+from s3.authorization.access import RequestAccess
+from s3.authorization.facts import RequestFacts
 from s3.authorization.reauthorization import Identify
 from s3.browsers.inert import PREVIEW_TYPES, inert_headers
 from s3.buckets.lookup import BucketLookup
@@ -23,8 +25,9 @@ from s3.buckets.replication import USE_REMOTE
 from s3.errors import S3Error, invalid_argument
 from s3.policies.language import EVERYTHING, Grants, Statements, allow_everywhere, parse_policy
 from s3.protocol.messages import NO_BODY, Headers, RequestBody, RequestHead, Response
-from s3.request import Context, Identity
-from s3.service import S3Service
+from s3.protocol.router import QueryString, Route
+from s3.request import Context, Identity, Need, S3Request
+from s3.service import S3Service, delegated_signature
 
 ACT_AS_ACCOUNT = "admin:ActAsAccount"  # the IAM action that the parameter `account` needs
 BUCKET_OWNER = "*"  # as `account`, the account that owns the bucket
@@ -97,24 +100,57 @@ class DelegatedS3:
         self, service: S3Service, context: Context, refusal: Callable[[], str] = str
     ) -> None:
         self._service = service
-        self._context = context
+        self.context = context
         self._refusal = refusal
         self._buckets = BucketLookup(context.objects)
 
     @property
     def default_origins(self) -> list[str] | None:
         """The patterns of the origins whose pages may use the buckets that have no CORS rules, or None if unknown."""
-        default = self._context.default_cors
+        default = self.context.default_cors
         return [] if default is None else getattr(default, "origins", None)
 
     def with_refusal(self, refusal: Callable[[], str]) -> "DelegatedS3":
         """Returns the same API, which answers 503 whenever `refusal` returns a reason."""
-        return DelegatedS3(self._service, self._context, refusal)
+        return DelegatedS3(self._service, self.context, refusal)
 
     async def run(self, call: S3Call, caller: S3Caller, body: RequestBody = NO_BODY) -> Response:
         """Runs an operation, and returns the response that the S3 port would send."""
         identify = partial(self._identify, call, caller)
         return await self._service.handle(_head_of(call, caller), body, identify)
+
+    async def admit(self, call: S3Call, caller: S3Caller) -> S3Request:
+        """Runs a listing, and returns a request with whose `access` the caller's own work on the bucket is authorized.
+
+        The listing counts for rate limits, and is audited. Raises its S3Error, or ClusterError.
+        """
+        response = await self.run(call, caller)
+        response.end(received=0, sent=0, is_complete=True)
+        if response.error is not None:
+            raise S3Error(*response.error)
+        identity = await self._identify(call, caller)
+        head = _head_of(call, caller)
+        verified = delegated_signature(identity, head)
+        now = self.context.now()
+        facts = RequestFacts(
+            identity=identity,
+            verified=verified,
+            head=head,
+            region=self.context.region,
+            received=now,
+            now=now,
+        )
+        target = Need("s3:ListBucket", call.bucket or "")
+        return S3Request(
+            head=head,
+            route=Route(operation="-", bucket=call.bucket, key=None, query=QueryString(())),
+            raw_body=NO_BODY,
+            verified=verified,
+            identity=identity,
+            request_id=dict(response.headers)[b"x-amz-request-id"].decode(),
+            target=target,
+            access=RequestAccess(self.context, self._buckets, facts, target),
+        )
 
     async def handle(self, head: RequestHead, body: RequestBody, caller: S3Caller) -> Response:
         """Answers an HTTP request whose query names the bucket, the key and the account; see docs/admin-api.md.
@@ -188,7 +224,7 @@ class DelegatedS3:
             except NotFoundError:
                 return identity.owner, identity.owner_id
             return bucket.owner, bucket_owner_id(bucket)
-        account_id = await self._context.find_id(call.account, "")
+        account_id = await self.context.find_id(call.account, "")
         if account_id is None:
             raise invalid_argument("account", call.account, "There is no such account.")
         return call.account, account_id

@@ -302,14 +302,7 @@ class S3Service:
         identity = await identify()
         if route.operation in {PREFLIGHT, POST_OBJECT}:
             raise S3Error("NotImplemented", "Only the S3 port serves forms and preflight requests.")
-        # The scope makes policies that require Signature Version 4 accept the request.
-        verified = Verified(
-            access_key=identity.access_key,
-            presigned=False,
-            signature="",
-            scope=DELEGATED_SCOPE,
-            payload=head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD,
-        )
+        verified = delegated_signature(identity, head)
         return await self._run(head, route, body, verified, identity, identify, trace)
 
     def _find_front_page(self, head: RequestHead) -> Response | None:
@@ -396,7 +389,7 @@ class S3Service:
         cached = None
         if is_short and operation.name in self._use_cached_bucket and is_bucket_name(target.bucket):
             cached = context.objects.cached_bucket(target.bucket)
-        with on_behalf_of(_requester_of(identity, head, route)):
+        with on_behalf_of(requester_of(identity, head, route)):
             if cached is not None:
                 cached = trace.buckets.hold(cached)
                 return await run_on_cached_bucket(cached, body, new_access, attempt)
@@ -572,7 +565,18 @@ class S3Service:
         return b"authorization" in head.headers and b"x-amz-content-sha256" not in head.headers
 
 
-def _requester_of(identity: Identity, head: RequestHead, route: Route) -> Requester:
+def delegated_signature(identity: Identity, head: RequestHead) -> Verified:
+    """Returns what stands for the signature of a delegated request. Policies that require Version 4 accept it."""
+    return Verified(
+        access_key=identity.access_key,
+        presigned=False,
+        signature="",
+        scope=DELEGATED_SCOPE,
+        payload=head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD,
+    )
+
+
+def requester_of(identity: Identity, head: RequestHead, route: Route) -> Requester:
     """Returns the requester. All keys and sessions of a user or a role count as one, since their number is free."""
     user = f"role:{identity.role}" if identity.role else identity.user_id
     address = address_group(head.remote)

@@ -168,10 +168,15 @@ def _parse_duration(
 ) -> int | None:
     if text is None:
         return None
-    match = re.fullmatch(r"([0-9]{1,9})([smhd])", text)
-    if match is None:
+    if (seconds := parse_duration(text)) is None:
         raise click.BadParameter(f"{text!r}: give a number followed by s, m, h or d")
-    return int(match[1]) * _TIME_UNITS[match[2]]
+    return seconds
+
+
+def parse_duration(text: str) -> int | None:
+    """Converts a time such as 30m to seconds, or returns None if the text has another form."""
+    match = re.fullmatch(r"([0-9]{1,9})([smhd])", text)
+    return None if match is None else int(match[1]) * _TIME_UNITS[match[2]]
 
 
 def parse_size_option(_context: click.Context, _option: click.Parameter, text: str | None) -> int:

@@ -16,6 +16,7 @@ from ext.identity.join_tokens import CREATE_JOIN_TOKEN
 from ext.identity.oidc.operations import PROVIDER_OPERATIONS
 from ext.identity.roles.operations import ROLE_OPERATIONS
 from ext.identity.session_operations import TokenHandlers, self_service_operations
+from ext.rewind.operations import rewind_operations
 from ext.sharing import S3Port, no_s3_port, sharing_operations
 from ext.site import admin_actions, outage_actions
 from s3.authorization.admin_actions import ASSUME_ACTIONS
@@ -53,6 +54,7 @@ def node_operations(
                 *of_identities,
                 CREATE_JOIN_TOKEN,
                 *sharing_operations(find_port, s3_actions),
+                *rewind_operations(lambda: find_port().s3),
                 *FEED_OPERATIONS,
                 *FAULT_OPERATIONS,
                 *extra,

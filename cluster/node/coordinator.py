@@ -112,6 +112,7 @@ class Coordinator(abc.ABC):
         no_drives = dict[DriveId, HostedDrive]()
         self._own = own or (lambda: no_drives)
         background = Background(nursery, runtime.emit)
+        self.detached_tasks = background  # for work that outlives its request
         self.clock = HybridClock(runtime.steady_ms, runtime.rng.getrandbits(64))
         self.agreement = LayoutAgreement(layout, self._layout_copies, self._on_layout)
         # Set when a peer says that a forced recovery has excluded this node.

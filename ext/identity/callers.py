@@ -19,6 +19,7 @@ def describe_caller(
 ) -> WebCaller:
     """Returns the caller of a request. `now` is in seconds since 1970. For the other arguments, see WebCaller."""
     identity = credential.identity
+    is_secure = head.scheme == "https"
     admin = AdminCaller(
         credential.kind,
         f"user/{identity.user}" if identity.user else "root",
@@ -26,9 +27,10 @@ def describe_caller(
         access_key=identity.access_key,
         remote=head.remote,
         is_restricted=credential.is_restricted,
+        is_secure=is_secure,
+        is_relayed=head.is_relayed,
     )
     address = head.source_address
-    is_secure = head.scheme == "https"
     return WebCaller(
         credential=credential,
         admin=admin,

@@ -1,14 +1,17 @@
 """Operations on a bucket's versioning, CORS, lifecycle and default encryption settings."""
 
+from collections.abc import Callable
+
 import msgspec
 from msgspec.structs import replace
 
 from cluster.objects.model import Bucket, Versioning
 from s3.buckets.cors import cors_xml, parse_cors
 from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
+from s3.buckets.history import with_lifecycle, with_versioning_begun
 from s3.buckets.lifecycle import LifecycleRule, lifecycle_xml, parse_lifecycle
 from s3.buckets.replication import REPLICATION
-from s3.buckets.settings import change_settings, settings_of
+from s3.buckets.settings import BucketSettings, change_settings, settings_of
 from s3.buckets.transitions import DEFAULT_MINIMUM, MINIMUMS, TIER_KIND
 from s3.errors import S3Error, invalid_argument
 from s3.ops.updates import write_settings
@@ -60,6 +63,9 @@ async def put_bucket_versioning(context: Context, request: S3Request) -> Respons
             "InvalidBucketState",
             f"{reason} configuration is present on this bucket, so the versioning state cannot be changed.",
         )
+    if bucket.versioning is Versioning.UNVERSIONED:
+        note = change_settings(lambda settings: with_versioning_begun(settings, context.now()))
+        bucket = await context.objects.change_bucket(bucket, note)
     changed = await context.objects.set_versioning(bucket, versioning)
     if versioning is not Versioning.ENABLED and _needs_versioning(changed):
         # A concurrent request has added such a configuration.
@@ -164,10 +170,7 @@ async def write_lifecycle(
                 StorageClassRequested=name,
             )
     response = await write_settings(
-        context,
-        request,
-        lambda settings: replace(settings, lifecycle=rules, transition_minimum=minimum),
-        200,
+        context, request, _replacing_rules(context, rules, minimum), 200
     )
     response.headers.append((_MINIMUM_SIZE, minimum.encode()))
     return response
@@ -175,9 +178,14 @@ async def write_lifecycle(
 
 async def delete_bucket_lifecycle(context: Context, request: S3Request) -> Response:
     """DeleteBucketLifecycle."""
-    return await write_settings(
-        context,
-        request,
-        lambda settings: replace(settings, lifecycle=(), transition_minimum=""),
-        204,
-    )
+    return await write_settings(context, request, _replacing_rules(context, (), ""), 204)
+
+
+def _replacing_rules(
+    context: Context, rules: tuple[LifecycleRule, ...], minimum: str
+) -> Callable[[BucketSettings], BucketSettings]:
+    def change(settings: BucketSettings) -> BucketSettings:
+        changed = with_lifecycle(settings, rules, context.now(), context.day_seconds)
+        return replace(changed, transition_minimum=minimum)
+
+    return change

@@ -164,7 +164,7 @@ class _Bytes:
 
 
 @asynccontextmanager
-async def _reading(
+async def open_copy_source(
     context: Context, original: Object, start: int, stop: int
 ) -> AsyncIterator[Source]:
     """Opens the bytes start..stop-1 as a Source, once the limits on copies allow it."""
@@ -319,7 +319,7 @@ class _Copy:
             attributes = encode(with_checksum(self.meta, hashers.checksum))
             return BodySummary(etag=hashers.etag, attributes=attributes)
 
-        async with _reading(self.context, self.original, 0, source.size) as body:
+        async with open_copy_source(self.context, self.original, 0, source.size) as body:
             put = PutRequest(
                 source=body,
                 digests=hashers.digests,
@@ -491,7 +491,7 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
             async with encrypting(put) as (put, _):
                 part = await context.objects.put_part(bucket, request.key, upload, number, put)
             return result(part.etag, decode_part(part.attributes))
-    async with _reading(context, original, start, stop) as body:
+    async with open_copy_source(context, original, start, stop) as body:
         put = PutRequest(source=body, digests=digests, summarize=summarize)
         async with encrypting(put) as (put, cipher):
             part = await context.objects.put_part(bucket, request.key, upload, number, put)

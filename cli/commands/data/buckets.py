@@ -7,6 +7,7 @@ import click
 from cli import exits
 from cli.client import call_node
 from cli.commands.data.emptying import empty_bucket
+from cli.commands.data.rewind import bucket_rewind
 from cli.commands.options import JSON, STATE, YES, check_quota_options, confirm, quota_options
 from cli.exits import fail
 from cli.output import access as output
@@ -20,7 +21,10 @@ _ENABLE_VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></Versio
 
 @click.group()
 def bucket() -> None:
-    """Create, list and remove buckets, and show their usage and quotas."""
+    """Create, list, rewind and remove buckets, and show their usage and quotas."""
+
+
+bucket.add_command(bucket_rewind)
 
 
 @bucket.command("list")

@@ -82,6 +82,8 @@ class AdminCaller(msgspec.Struct, frozen=True):
     access_key: str = ""
     remote: str = ""  # the address of the client
     is_restricted: bool = False  # its credential is narrowed, or expires
+    is_secure: bool = False  # it has used HTTPS
+    is_relayed: bool = False  # `remote` is a proxy that has not credibly named its client
 
     @property
     def label(self) -> str:

@@ -273,7 +273,7 @@ class FakeObjects:
 
     def _version(self, summary: BodySummary, size: int, parts: tuple[Part, ...] = ()) -> Version:
         version = Version(
-            version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=size,
+            version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=1, size=size,
             etag=summary.etag, attributes=summary.attributes,
             mtime_ms=START_MS + 1000 * (self.ticks + 1) + 123, parts=parts,
         )  # fmt: skip

@@ -1,0 +1,164 @@
+"""`storectl bucket rewind`: returns a versioned bucket to its state at an earlier time."""
+
+import re
+import shlex
+import sys
+from collections import Counter
+from datetime import UTC, datetime
+from pathlib import Path
+
+import attrs
+import click
+from msgspec.structs import replace
+
+from cli import exits
+from cli.client import call_node
+from cli.commands.options import STATE, YES, confirm, parse_duration
+from cli.exits import fail
+from cli.output.console import paragraph
+from cli.output.text import escaped, format_duration, format_size, format_time, plural
+from cli.target import address_arguments
+from cluster.admin.api import rewind as api
+
+_SHOWN_CHANGES = 20  # of a plan that is not a dry run
+_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}([T ][0-9]{2}:.*)?")
+
+
+@attrs.define
+class _Tally:
+    """The sums of the pages so far. It prints the first `shown` changes, or all for None, and every problem."""
+
+    shown: int | None
+    actions: Counter[str] = attrs.field(factory=Counter)
+    size: int = 0
+    unchanged: int = 0
+    problems: int = 0
+
+    @property
+    def changes(self) -> int:
+        return self.actions["restore"] + self.actions["delete"]
+
+    def add(self, page: api.RewindPage) -> None:
+        self.unchanged += page.unchanged
+        for key in page.keys:
+            self.actions[key.action] += 1
+            self.size += key.size
+            if key.problem:
+                self.problems += 1
+                verb = "skip" if key.action == "none" else key.action
+                print(escaped(f"  {verb:8}{key.key}: {key.problem}"), flush=True)
+            elif self.shown is None or self.changes <= self.shown:
+                print(escaped(f"  {key.action:8}{key.key}"))
+
+    def describe(self, restore: str, delete: str) -> str:
+        restored = f"{plural(self.actions['restore'], 'key')} ({format_size(self.size)})"
+        text = f"{restore} {restored}, {delete} {self.actions['delete']}"
+        if self.actions["none"]:
+            text += f", skipped: {self.actions['none']}"
+        return f"{text}, unchanged: {self.unchanged}"
+
+
+@click.command("rewind")
+@click.argument("name")
+@click.option(
+    "--to",
+    required=True,
+    metavar="TIME",
+    help="An age such as 30m, 2h or 7d, or a date such as '2026-03-01 14:30'. A date is in the time zone of this "
+    "machine, unless it ends with Z or an offset such as +01:00.",
+)
+@click.option("--prefix", default="", help="Rewind only the keys that begin with this.")
+@click.option("--dry-run", is_flag=True, help="List all that would change, and change nothing.")
+@YES
+@STATE
+def bucket_rewind(
+    *, name: str, to: str, prefix: str, dry_run: bool, yes: bool, state: Path | None
+) -> None:
+    """Return a versioned bucket to its state at an earlier time.
+
+    It shows its plan, and then copies earlier versions and adds delete markers for the keys that differ. Nothing is
+    removed, so a second rewind undoes it. The status is 1 if a key does not get its earlier state.
+    """
+    first = call_node(state, _first_request(name, prefix, to))
+    scope = f"bucket {name}" + (f", prefix {prefix!r}," if prefix else "")
+    age = format_duration((first.undo_ms - first.to_ms) / 1000)
+    paragraph(f"Rewind {scope} to {_describe_time(first.to_ms)}, {age} ago:")
+    planned = _Tally(None if dry_run else _SHOWN_CHANGES)
+    page = first.page
+    planned.add(page)
+    while page.after is not None:
+        page = call_node(state, api.PlanRewind(name, prefix, first.to_ms, after=page.after)).page
+        planned.add(page)
+    if planned.changes > _SHOWN_CHANGES and not dry_run:
+        print("  and more, which --dry-run lists")
+    paragraph(f"Plan: {planned.describe('restore', 'delete')}.")
+    for note in first.notes:
+        paragraph(note)
+    if dry_run or not planned.changes:
+        paragraph("Nothing was changed.")
+        _fail_for_problems(planned, "cannot be returned to that time")
+        return
+    confirm(yes=yes)
+    request = api.RewindBucket(name, first.to_ms, first.planned, prefix)
+    # These come first, because a process that is killed cannot print them.
+    print(f"If this is interrupted, continue with:\n  {_command_for(state, request, first.to_ms)}")
+    print(f"To undo it:\n  {_command_for(state, request, first.undo_ms)}", flush=True)
+    done = _run_rewind(state, request, planned.actions.total() + planned.unchanged)
+    paragraph(f"Done: {done.describe('restored', 'deleted')}.")
+    _fail_for_problems(done, "could not be returned to that time")
+
+
+def _run_rewind(state: Path | None, request: api.RewindBucket, total: int) -> _Tally:
+    from rich.progress import Progress  # noqa: PLC0415 - slow to load
+
+    done = _Tally(shown=0)
+    after: str | None = ""
+    with Progress(transient=True, disable=not sys.stdout.isatty()) as progress:
+        task = progress.add_task("rewinding", total=total)
+        while after is not None:
+            page = call_node(state, replace(request, after=after))
+            done.add(page)
+            progress.advance(task, len(page.keys) + page.unchanged)
+            after = page.after
+    return done
+
+
+def _fail_for_problems(tally: _Tally, predicate: str) -> None:
+    if tally.problems:
+        fail(f"{plural(tally.problems, 'key')} {predicate}: see the reasons above", exits.FAILED)
+
+
+def _first_request(name: str, prefix: str, time: str) -> api.PlanRewind:
+    """An age is left to the node, because the clock of this machine has not dated the versions."""
+    if (seconds := parse_duration(time)) is not None:
+        return api.PlanRewind(name, prefix, ago_seconds=seconds)
+    try:
+        return api.PlanRewind(name, prefix, to_ms=_parse_local_date(time))
+    except (ValueError, OverflowError) as error:
+        raise click.BadParameter(f"{time!r}: {error}", param_hint="--to") from None
+
+
+def _parse_local_date(text: str) -> int:
+    """Converts an ISO 8601 date, by default in the local time zone, to milliseconds since 1970. Raises ValueError."""
+    if not _DATE.fullmatch(text):
+        raise ValueError("give an age such as 2h, or a date such as '2026-03-01 14:30'")
+    when = datetime.fromisoformat(text)
+    if when.timestamp() != when.replace(fold=1).timestamp():
+        raise ValueError("the clocks were changed at this time, so add an offset such as +01:00")
+    return max(0, round(when.timestamp() * 1_000_000) // 1000)
+
+
+def _describe_time(time_ms: int) -> str:
+    utc = datetime.fromtimestamp(time_ms / 1000, UTC)
+    local = utc.astimezone()
+    precision = "milliseconds" if time_ms % 1000 else "seconds"
+    text = f"{format_time(time_ms, precision)} UTC"
+    return f"{local.isoformat(' ', precision)} ({text})" if local.utcoffset() else text
+
+
+def _command_for(state: Path | None, request: api.RewindBucket, time_ms: int) -> str:
+    time = format_time(time_ms, "milliseconds").replace(" ", "T") + "Z"
+    words = ["storectl", "bucket", "rewind", request.bucket, "--to", time]
+    if request.prefix:
+        words.append(f"--prefix={request.prefix}")
+    return escaped(shlex.join([*words, *address_arguments(state)]))

@@ -1,0 +1,71 @@
+"""Messages about returning a versioned bucket to its state at an earlier time."""
+
+from typing import Annotated, Literal
+
+import msgspec
+
+from cluster.admin.api.base import AdminRequest, AdminResponse, Name
+
+_Milliseconds = Annotated[int, msgspec.Meta(ge=0, lt=1 << 48)]
+_Key = Annotated[str, msgspec.Meta(max_length=1024)]
+
+
+class RewoundKey(AdminResponse, frozen=True):
+    """A key that differs from its earlier state, or of which that cannot be ruled out."""
+
+    key: str
+    # "restore" copies an earlier version, "delete" adds a delete marker, and "none" leaves the key as it is.
+    action: Literal["restore", "delete", "none"]
+    size: int = 0  # bytes of the restored version
+    problem: str = ""  # why the key does not get its earlier state, or not all of it
+
+
+class RewindPage(AdminResponse, frozen=True):
+    """The result for a range of keys. Those that have their earlier state are only counted."""
+
+    keys: list[RewoundKey]
+    unchanged: int
+    after: str | None  # for the request of the next page; null at the end
+
+
+class RewindPlan(AdminResponse, frozen=True):
+    """A page of what a rewind would do. Keep the times of the first page."""
+
+    page: RewindPage
+    to_ms: int
+    undo_ms: int  # the present time, to which a second rewind can return
+    planned: int  # the present time on the cluster's hybrid clock, for RewindBucket
+    notes: list[str]  # consequences to know of before confirming
+
+
+class PlanRewind(AdminRequest[RewindPlan], frozen=True):
+    """Shows a page of what RewindBucket would do, and changes nothing.
+
+    Give the time either as `to_ms`, since 1970, or as `ago_seconds`. Later pages need the `to_ms` of the first. The
+    status is 409 if the state at that time cannot be known.
+    """
+
+    route = "GET /bucket/rewind/plan"
+    audience = "authenticated"
+    bucket: Name
+    prefix: _Key = ""
+    to_ms: _Milliseconds | None = None
+    ago_seconds: Annotated[int, msgspec.Meta(ge=0)] | None = None
+    after: _Key = ""
+
+
+class RewindBucket(AdminRequest[RewindPage], frozen=True):
+    """Returns a page of keys to their state at `to_ms`, by adding versions and delete markers.
+
+    The caller needs the S3 permissions to list the versions, and to copy or delete each key. A key that was written
+    after `planned`, which comes from the first page of PlanRewind, is left alone. While large objects are being copied,
+    the page is empty and has the `after` of the request: send the same request again.
+    """
+
+    route = "POST /bucket/rewind"
+    audience = "authenticated"
+    bucket: Name
+    to_ms: _Milliseconds
+    planned: _Milliseconds
+    prefix: _Key = ""
+    after: _Key = ""

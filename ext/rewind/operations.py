@@ -1,0 +1,152 @@
+"""Handles the admin operations that plan and carry out a rewind, with the S3 permissions of their caller."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Any
+
+import attrs
+import trio
+
+from cluster.admin.api import rewind as api
+from cluster.admin.api.base import AdminError
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.fair_budget import fixed_budget, holding
+from cluster.base.requesters import on_behalf_of
+from cluster.base.supervision import Background
+from ext.rewind.pages import Rewinder, open_rewinder
+from s3.authorization.admin_actions import may_administer
+from s3.delegation import ACT_AS_ACCOUNT, BUCKET_OWNER, DelegatedS3, S3Call, S3Caller, local_caller
+from s3.errors import S3Error
+from s3.protocol.messages import UNKNOWN_CLIENT
+from s3.request import Credential, Identity
+from s3.service import requester_of
+
+_MAX_PAGES = 8  # at a time, since each keeps a listing in memory
+_WAIT_SECONDS = 20.0  # for which a request waits for its page; well below the timeouts of clients
+_KEEP_SECONDS = 60.0  # for which a finished page waits for its request
+_TICK_SECONDS = 0.002  # separates a reading of the clocks from the writes before and after it
+
+
+def rewind_operations(find_s3: Callable[[], DelegatedS3]) -> list[AdminOperation[Any]]:
+    """Returns the operations. `find_s3` is called only while the node serves."""
+    running = RunningPages()
+    slots = fixed_budget(_MAX_PAGES)
+
+    @asynccontextmanager
+    async def rewinding(
+        context: AdminContext, bucket: str, prefix: str, to_ms: int
+    ) -> AsyncIterator[Rewinder]:
+        s3 = find_s3()
+        query = (("versions", ""), ("prefix", prefix), ("max-keys", "1"))
+        listing = S3Call("GET", bucket, query=query, account=BUCKET_OWNER)
+        try:
+            request = await s3.admit(listing, _s3_caller(context))
+        except S3Error as error:
+            message = f"the versions of bucket {bucket} cannot be listed: {error.message}"
+            raise AdminError(error.status, message) from None
+        date_of_hybrid = context.node.core.clock_watch.history().latest_date_ms
+        with on_behalf_of(requester_of(request.identity, request.head, request.route)):
+            async with holding(slots, seconds=_WAIT_SECONDS):
+                yield await open_rewinder(s3.context, request, prefix, to_ms, date_of_hybrid)
+
+    async def plan(context: AdminContext, request: api.PlanRewind) -> api.RewindPlan:
+        if (request.to_ms is None) == (request.ago_seconds is None):
+            raise AdminError(400, "give either to_ms or ago_seconds")
+        core = context.node.core
+        await trio.sleep(_TICK_SECONDS)
+        now_ms = core.runtime.wall_ms()
+        planned = core.clock.tick().hlc
+        await trio.sleep(_TICK_SECONDS)
+        to_ms = request.to_ms or 0
+        if request.ago_seconds is not None:
+            to_ms = max(0, now_ms - 1000 * request.ago_seconds)
+        async with rewinding(context, request.bucket, request.prefix, to_ms) as rewinder:
+            page = await rewinder.plan(request.after)
+            return api.RewindPlan(page, to_ms, now_ms, planned, rewinder.list_notes())
+
+    async def run_page(context: AdminContext, request: api.RewindBucket) -> api.RewindPage:
+        async with rewinding(context, request.bucket, request.prefix, request.to_ms) as rewinder:
+            return await rewinder.run(request.after, request.planned)
+
+    async def rewind(context: AdminContext, request: api.RewindBucket) -> api.RewindPage:
+        name = context.caller.label, context.caller.access_key, request
+        work = partial(run_page, context, request)
+        page = await running.wait_for(name, work, context.node.core.detached_tasks)
+        return api.RewindPage([], 0, request.after) if page is None else page
+
+    return [AdminOperation(api.PlanRewind, plan), AdminOperation(api.RewindBucket, rewind)]
+
+
+@attrs.define
+class _RunningPage:
+    is_done: trio.Event = attrs.field(factory=trio.Event)
+    is_fetched: trio.Event = attrs.field(factory=trio.Event)
+    outcome: api.RewindPage | Exception | None = None
+
+
+class RunningPages:
+    """The pages on which this node is working. They outlive their requests, because one copy can take hours."""
+
+    def __init__(self) -> None:
+        self._pages: dict[Hashable, _RunningPage] = {}
+
+    async def wait_for(
+        self, name: Hashable, work: Callable[[], Awaitable[api.RewindPage]], background: Background
+    ) -> api.RewindPage | None:
+        """Starts the work unless it is running, and returns its result or raises its error. None means "not yet"."""
+        page = self._pages.get(name)
+        if page is None:
+            page = _RunningPage()
+            self._pages[name] = page
+            background.start_soon(self._run, name, page, work)
+        with trio.move_on_after(_WAIT_SECONDS):
+            await page.is_done.wait()
+        if page.outcome is not None:
+            self._forget(name, page)
+        if isinstance(page.outcome, Exception):
+            raise page.outcome
+        return page.outcome
+
+    async def _run(
+        self, name: Hashable, page: _RunningPage, work: Callable[[], Awaitable[api.RewindPage]]
+    ) -> None:
+        try:
+            page.outcome = await work()
+        except Exception as error:  # noqa: BLE001 - the request raises it
+            page.outcome = error
+        page.is_done.set()
+        with trio.move_on_after(_KEEP_SECONDS):
+            await page.is_fetched.wait()
+        self._forget(name, page)
+
+    def _forget(self, name: Hashable, page: _RunningPage) -> None:
+        if not page.is_fetched.is_set():
+            page.is_fetched.set()
+            del self._pages[name]
+
+
+def _s3_caller(context: AdminContext) -> S3Caller:
+    caller = context.caller
+    credential = context.credential
+    if caller.kind == "local":
+        return local_caller(caller.name)
+    assert isinstance(credential, Credential)
+
+    async def identify() -> Identity:
+        return credential.identity
+
+    may_act_as_account = may_administer(
+        credential.identity,
+        ACT_AS_ACCOUNT,
+        remote=UNKNOWN_CLIENT if caller.is_relayed else caller.remote,
+        is_secure=caller.is_secure,
+        now=context.node.core.runtime.wall_ms() / 1000,
+    )
+    return S3Caller(
+        identify=identify,
+        may_act_as_account=may_act_as_account,
+        remote=caller.remote,
+        is_secure=caller.is_secure,
+        is_relayed=caller.is_relayed,
+    )
