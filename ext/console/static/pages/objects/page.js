@@ -5,6 +5,7 @@ import { formatBytes, formatCount, plural } from "../../lib/format.js";
 import { debounce } from "../../lib/poll.js";
 import { href, navigate, rememberQuery } from "../../lib/router.js";
 import { s3 } from "../../lib/s3.js";
+import { may } from "../../lib/session.js";
 import { button, menu } from "../../ui/button.js";
 import { formDialog } from "../../ui/dialog.js";
 import { checkbox, field, searchField } from "../../ui/form.js";
@@ -23,6 +24,7 @@ import { checkNullVersion } from "./null-version.js";
 import { iconFor } from "./preview.js";
 import { openRelocation } from "./relocation-dialog.js";
 import { confirmRemoval } from "./removal.js";
+import { openRewind } from "./rewind.js";
 import { openShareDialog } from "./share.js";
 import { KEY_ORDER, listSorted, MOST_SORTED, ORDERS, sortableColumn, sortMenu } from "./sorting.js";
 import { enqueueUploads, uploadEvents } from "./uploads.js";
@@ -164,6 +166,7 @@ class Directory {
             icon: "download",
             onclick: () => downloadArchive(bucket, prefix),
           },
+          this.#rewindItem(prefix),
           { label: "Refresh", icon: "refresh", onclick: () => this.load() },
         ],
         { icon: "more", iconOnly: true },
@@ -296,6 +299,7 @@ class Directory {
       relocate("Rename", "edit"),
       relocate("Move", "move"),
       relocate("Copy", "copy"),
+      isDirectory && this.#rewindItem(key),
       { label: "Delete", icon: "trash", kind: "danger", onclick: () => this.#remove([entry]) },
     ]);
   }
@@ -385,6 +389,14 @@ class Directory {
   async #relocate(verb, entries) {
     await openRelocation(verb, this.bucket, entries);
     await this.load();
+  }
+
+  #rewindItem(prefix) {
+    const onclick = async () => {
+      await openRewind(this.bucket, prefix);
+      await this.load();
+    };
+    return may("admin:RewindBucket") && { label: "Rewind", icon: "history", onclick };
   }
 
   async #remove(entries) {

@@ -1,0 +1,208 @@
+// The dialogs that return a bucket or a directory to its state at an earlier time.
+
+import { api, ApiError, isOutage } from "../../lib/api.js";
+import { fill, h } from "../../lib/dom.js";
+import { formatBytes, formatCount, formatTime, plural, sentence } from "../../lib/format.js";
+import { button } from "../../ui/button.js";
+import { formDialog, openDialog } from "../../ui/dialog.js";
+import { field } from "../../ui/form.js";
+import { banner, meter } from "../../ui/layout.js";
+import { keyText } from "./names.js";
+
+const SECONDS = { s: 1, m: 60, h: 3600, d: 86400 };
+const DATE = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[+-]\d\d:\d\d)?)?$/;
+const MOST_CHANGES = 8;
+const MOST_PROBLEMS = 1000;
+
+/** Asks for a time, shows the plan, and carries it out. Resolves when the last dialog has closed. */
+export async function openRewind(bucket, prefix) {
+  const scope = { bucket, prefix };
+  let time = "";
+  do {
+    const plan = await askForTime(scope, time);
+    const done = plan && (await confirmPlan(scope, plan));
+    if (!done) return;
+    time = await showResult(scope, done, plan);
+  } while (time);
+}
+
+/** The sums of the pages so far, with the first of their keys. */
+class Tally {
+  counts = { restore: 0, delete: 0, none: 0 };
+  size = 0;
+  seen = 0;
+  first = [];
+  problems = { count: 0, first: [] };
+
+  get changes() {
+    return this.counts.restore + this.counts.delete;
+  }
+
+  add({ keys, unchanged }) {
+    this.seen += keys.length + unchanged;
+    for (const entry of keys) {
+      this.counts[entry.action]++;
+      this.size += entry.size;
+      if (entry.action !== "none" && this.first.length < MOST_CHANGES) this.first.push(entry);
+      if (entry.problem && ++this.problems.count <= MOST_PROBLEMS) this.problems.first.push(entry);
+    }
+  }
+
+  describe(restore, remove) {
+    const restored = `${plural(this.counts.restore, "object")} (${formatBytes(this.size)})`;
+    return `${restore} ${restored}, and ${remove} ${formatCount(this.counts.delete)}.`;
+  }
+}
+
+function askForTime(scope, value) {
+  const status = h("div.stack");
+  async function action({ time }, signal) {
+    const read = (query) => api.get("/bucket/rewind/plan", { ...scope, ...query }, { signal });
+    const first = await read(parseTime(time.trim()));
+    const tally = new Tally();
+    let { page } = first;
+    tally.add(page);
+    while (page.after != null) {
+      fill(status, progress(null, `Compared ${plural(tally.seen, "name")} so far.`));
+      ({ page } = await read({ to_ms: first.to_ms, after: page.after }));
+      tally.add(page);
+    }
+    return { ...first, tally };
+  }
+  const hint =
+    "An age such as 30m, 2h or 7d, or a date such as 2026-03-01 14:30 in your time zone.";
+  return formDialog({
+    title: "Rewind to an earlier time",
+    subject: subjectOf(scope),
+    body: [field("Time", { name: "time", value, required: true, hint }), status],
+    submit: "Show the plan",
+    action,
+    onFailure: () => fill(status),
+  });
+}
+
+function parseTime(text) {
+  const [, count, unit] = /^(\d{1,9})([smhd])$/.exec(text) ?? [];
+  if (unit) return { ago_seconds: count * SECONDS[unit] };
+  const [, day, clock = "00:00", zone = ""] = DATE.exec(text) ?? [];
+  const time = Date.parse(`${day}T${clock}${zone}`);
+  // Browsers turn the 30th of February into a day of March.
+  if (!day || Number.isNaN(time) || !new Date(day).toISOString().startsWith(day)) {
+    throw new ApiError(400, "Enter an age such as 2h, or a date such as 2026-03-01 14:30.");
+  }
+  return { to_ms: Math.max(0, time) };
+}
+
+// Resolves to the Tally of what was done, unless the user cancels.
+async function confirmPlan(scope, { tally, to_ms, undo_ms, planned, notes }) {
+  const [subject, status, done] = [subjectOf(scope), h("div.stack"), new Tally()];
+  const when = h("p", "Back to ", h("strong", formatTime(to_ms)), ` (${isoText(to_ms)}).`);
+  const hint = h("p.hint", notes.join(" "));
+  if (!tally.changes) {
+    const body = [when, problemList(scope, tally.problems), hint];
+    await showMessage({ title: "There is nothing to change", subject, body });
+    return null;
+  }
+  let [after, hasBegun] = ["", false];
+  async function action(_, signal) {
+    hasBegun = true;
+    while (after != null) {
+      const text = `${done.describe("Restored", "deleted")} Keep this dialog open.`;
+      fill(status, progress(done.seen / tally.seen, text));
+      const request = { ...scope, to_ms, planned, after };
+      const page = await api.post("/bucket/rewind", request, { signal }).catch((error) => {
+        if (!isOutage(error)) throw error;
+        const advice = "Nothing is lost. Choose Rewind again to continue.";
+        throw new ApiError(error.status, `${sentence(error.message)} ${advice}`);
+      });
+      done.add(page);
+      after = page.after;
+    }
+  }
+  const change = ({ key, action }) => h("li", nameOf(scope, key), h("span.muted", `: ${action}`));
+  const isDone = await formDialog({
+    title: "Rewind?",
+    subject,
+    body: [
+      when,
+      h("p", tally.describe("This restores", "deletes")),
+      keyList("Changes", tally.first.map(change), tally.changes),
+      problemList(scope, tally.problems),
+      h("p", `All versions are kept. To undo this, rewind to ${isoText(undo_ms)}.`),
+      hint,
+      status,
+    ],
+    submit: "Rewind",
+    action,
+    onFailure: () => fill(status),
+  });
+  if (hasBegun && !isDone) {
+    const advice = `To continue, rewind to ${isoText(to_ms)}. To undo it, rewind to ${isoText(undo_ms)}.`;
+    await showMessage({ title: "The rewind has stopped halfway", subject, body: h("p", advice) });
+  }
+  return isDone && done;
+}
+
+// Resolves to the time that undoes the rewind, if the user asks for that.
+async function showResult(scope, done, { undo_ms }) {
+  const wantsUndo = await showMessage({
+    title: done.problems.count ? "The rewind is incomplete" : "The rewind is complete",
+    subject: subjectOf(scope),
+    body: [
+      h("p", done.describe("Restored", "deleted")),
+      problemList(scope, done.problems),
+      h("p", `To undo this, rewind to ${isoText(undo_ms)}.`),
+    ],
+    offer: "Undo…",
+  });
+  return wantsUndo && isoText(undo_ms);
+}
+
+// Resolves to whether the user has pressed the button with the label `offer`.
+async function showMessage({ offer, ...frame }) {
+  let isAccepted = false;
+  const accept = () => {
+    isAccepted = true;
+    dialog.close();
+  };
+  const footer = [
+    offer && button(offer, { onclick: accept }),
+    button("Done", { kind: "primary", onclick: () => dialog.close() }),
+  ];
+  const dialog = openDialog({ ...frame, footer });
+  await dialog.closed;
+  return isAccepted;
+}
+
+function problemList(scope, { count, first }) {
+  if (!count) return null;
+  const line = ({ key, problem }) =>
+    h("li", nameOf(scope, key), h("span.muted", `: ${sentence(problem)}`));
+  const more = count > first.length ? " The command storectl bucket rewind names them all." : "";
+  return [
+    banner("warning", h("p", `${plural(count, "object")} cannot be returned to that time.${more}`)),
+    keyList("Problems", first.map(line), count),
+  ];
+}
+
+function keyList(label, items, count) {
+  const more =
+    count > items.length && h("li.muted", `and ${formatCount(count - items.length)} more`);
+  return h("ul.entry-list", { "aria-label": label }, items, more);
+}
+
+function progress(fraction, text) {
+  return [meter(fraction, { label: "Progress", role: "progressbar" }), h("p.muted", text)];
+}
+
+function subjectOf({ bucket, prefix }) {
+  return keyText(`${bucket}/${prefix}`);
+}
+
+function nameOf({ prefix }, key) {
+  return keyText(key.slice(prefix.length) || key);
+}
+
+function isoText(time) {
+  return new Date(time).toISOString();
+}
