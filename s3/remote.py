@@ -21,6 +21,7 @@ import trio
 from cluster.base.timeouts import fail_after_waiting
 from cluster.base.tls_client import describe_failure, trust_authorities
 from s3.errors import S3Error
+from s3.objects.imports import TAKES_IMPORTS
 from s3.protocol.messages import OWN_USER_AGENT, Headers, RequestHead
 from s3.protocol.unsupported import MINIO_PATHS
 from s3.protocol.xml import Element, document, element, parse_xml  # noqa: TID251 - it parses responses, not requests
@@ -108,6 +109,7 @@ class RemoteS3:
         region: The region to sign for. It is corrected when the server names another one.
         tls: Verifies the server's certificate.
         user_agent: With the default, storectl answers as AWS does, even if it has a dialect.
+        is_storectl: Whether a response to HeadBucket has shown that the server is storectl.
     """
 
     url: str
@@ -117,6 +119,7 @@ class RemoteS3:
     region: str = "us-east-1"
     tls: ssl.SSLContext = attrs.field(factory=trust_authorities)
     user_agent: bytes = OWN_USER_AGENT
+    is_storectl: bool = attrs.field(init=False, default=False)
     _idle: list[_Connection] = attrs.field(init=False, factory=list)
 
     async def aclose(self) -> None:
@@ -136,9 +139,10 @@ class RemoteS3:
                 name = raw_name.decode("latin-1").lower()
                 value = raw_value.decode("latin-1")
                 headers[name] = f"{headers[name]},{value}" if name in headers else value
+            self.is_storectl |= TAKES_IMPORTS in headers
             body = _Body(self.url, pieces)
             if not 200 <= response.status < 300:
-                raise self._error(response.status, await self._read(body))
+                raise self._error(response.status, await self.read(body))
             yield RemoteResponse(headers, body)
         finally:
             with trio.CancelScope(shield=True):  # it does not wait for the server
@@ -152,13 +156,13 @@ class RemoteS3:
         region = self.region
         try:
             async with self.open(request) as response:
-                return response.headers, await self._read(response.body)
+                return response.headers, await self.read(response.body)
         except RemoteError:
             # The request is sent again only if the error has corrected the region.
             if region == self.region or not isinstance(request.body, bytes):
                 raise
         async with self.open(request) as response:
-            return response.headers, await self._read(response.body)
+            return response.headers, await self.read(response.body)
 
     async def document(self, request: RemoteRequest, root: str | None = None) -> Element:
         """Returns the XML document with which a request is answered. Raises RemoteError."""
@@ -250,7 +254,8 @@ class RemoteS3:
             self.url, 400, "UnsafePath", f"the request was not sent, because {problem}"
         )
 
-    async def _read(self, body: AsyncIterator[bytes]) -> bytes:
+    async def read(self, body: AsyncIterator[bytes]) -> bytes:
+        """Returns a response body of at most 16 MiB. Raises RemoteError."""
         data = bytearray()
         async for piece in body:
             data += piece

@@ -1,18 +1,20 @@
 """Migrates whole buckets: lists both sides in step, and hands each key to a pool of tasks."""
 
+from collections import OrderedDict
 from collections.abc import Sequence
 
 import trio
 
 from cli.migrate.context import BucketMigration, Migration
+from cli.migrate.cross_check import MAX_DISORDER
 from cli.migrate.identification import identify_source, save_provenance
-from cli.migrate.keys import migrate_key
+from cli.migrate.keys import list_copies, migrate_key
 from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
 from cli.migrate.settings import copy_settings, prepare_bucket
 from cli.migrate.source import MigrationSource, SourceListing
 from cluster.base.supervision import run_together
-from ext.remotes.listing import KeyListing, ListedKey, ListedVersion, list_key
+from ext.remotes.listing import KeyListing, ListedKey, ListedVersion
 from s3.remote import RemoteError
 
 _Job = tuple[str, Sequence[ListedVersion], Sequence[ListedVersion]]  # key, originals, copies
@@ -102,30 +104,27 @@ async def _merge_listings(
     The target's listing is always ahead of the writes, so it does not show what this run has copied. Python orders
     strings by code point, which is the order of their UTF-8 bytes.
     """
-    run = bucket.run
     highest_key = ""
-    copies = KeyListing(run.target, bucket.name)
-    try:
-        copy = await copies.next()
-    except RemoteError as error:
-        if not (run.is_dry_run and error.code == "NoSuchBucket"):
-            raise
-        copy = None
+    copies = KeyListing(bucket.run.target, bucket.name)
+    copy = None if bucket.is_new and bucket.run.is_dry_run else await copies.next()
+    passed = OrderedDict[str, Sequence[ListedVersion]]()  # the source may list these keys late
     while original is not None or copy is not None:
-        if copy is not None and (original is None or copy.key < original.key):
-            await jobs.send((copy.key, [], copy.versions))
+        if copy is not None and (original is None or copy.key <= original.key):
+            passed[copy.key] = copy.versions
+            if len(passed) > MAX_DISORDER:
+                key, key_copies = passed.popitem(last=False)
+                await jobs.send((key, [], key_copies))
             copy = await copies.next()
             continue
         assert original is not None
-        key_copies: Sequence[ListedVersion] = []
-        if copy is not None and copy.key == original.key:
-            key_copies = copy.versions
-            copy = await copies.next()
-        elif original.key < highest_key:  # servers that keep objects as files may list out of order
-            key_copies = await list_key(run.target, bucket.name, original.key)
+        key_copies = passed.pop(original.key, [])
+        if not key_copies and original.key <= highest_key:
+            key_copies = await list_copies(bucket, original.key)
         highest_key = max(highest_key, original.key)
         await jobs.send((original.key, original.versions, key_copies))
         original = await originals.next()
+    for key, key_copies in passed.items():
+        await jobs.send((key, [], key_copies))
 
 
 async def count_keys(source: MigrationSource, name: str) -> int:

@@ -32,6 +32,9 @@ _UNLISTED = (
 _OTHER_TAGS = "The copy has other tags, which stay because policies can depend on them. --delete replaces them."
 _HELD = "Only the copy has a legal hold. --delete lifts it."
 _COMPLIANT = "The copy has a COMPLIANCE retention, which cannot become the GOVERNANCE retention of its original."
+_INCOMPLETE = "This key is incomplete, so the target may lack it or serve an older version."
+_OUTDATED = "The target serves an older version of this key."
+_NEWEST_UNREADABLE = "No version of this key was added, because its newest one cannot be read."
 _NO_KMS_KEY = ". Create it with `storectl encryption-key create NAME`, and run the command again."
 
 
@@ -52,7 +55,7 @@ async def migrate_key(
         nonlocal originals, copies, is_first
         if not is_first:  # a write whose response was lost must not be repeated
             originals = await run.source.versions(bucket.name, key)
-            copies = await list_key(run.target, bucket.name, key)
+            copies = await list_copies(bucket, key)
         is_first = False
         try:
             await _reconcile(bucket, key, originals, copies)
@@ -67,8 +70,15 @@ async def migrate_key(
         if not error.status:
             raise
         advice = _NO_KMS_KEY if error.code == "KMS.NotFoundException" else ""
-        bucket.report(f"This key is incomplete. {error}{advice}", key)
+        bucket.report(f"{_INCOMPLETE} {error}{advice}", key)
     run.report.counts.examined_keys += 1
+
+
+async def list_copies(bucket: BucketMigration, key: str) -> list[ListedVersion]:
+    """Returns the versions that a key has in the target now. Raises RemoteError."""
+    if bucket.is_new and bucket.run.is_dry_run:
+        return []
+    return await list_key(bucket.run.target, bucket.name, key)
 
 
 async def _reconcile(
@@ -116,6 +126,10 @@ async def _copy_missing(
     missing: Sequence[ListedVersion],
 ) -> ListedVersion | None:
     """Copies versions in their order. Returns the target's null version if that of the source has replaced it."""
+    if len(missing) > 1:  # otherwise an older version would become current
+        for newest, refusal in (await _find_unreadable(bucket, key, missing[-1:])).items():
+            bucket.report(f"{_NEWEST_UNREADABLE} {refusal}", key, newest)
+            return None
     keeps_order = bucket.has_order_keys and may_keep_order(originals, copies)
     old_null = next((copy for copy in copies if copy.version_id == NULL), None)
     current = copies[-1] if copies else None
@@ -133,7 +147,8 @@ async def _copy_missing(
             # After any other error the newer versions are left out too, so that the next run can keep the order.
             if not (refusal := bucket.run.source.refusal(error)):
                 raise
-            bucket.report(refusal, key, original)
+            is_outdated = original is missing[-1] and current is not None
+            bucket.report(f"{_OUTDATED} {refusal}" if is_outdated else refusal, key, original)
         else:
             current = original
             if replaces:
@@ -149,10 +164,8 @@ async def _find_unreadable(
     for original in originals:
         if original.is_marker:
             continue
-        stored = bucket.run.source.original(bucket.name, key, original)
         try:
-            await stored.head()
-            await stored.verify()
+            await bucket.run.source.original(bucket.name, key, original).probe()
         except RemoteError as error:
             if not (refusal := bucket.run.source.refusal(error)):
                 raise

@@ -1,12 +1,13 @@
 """Reads from an S3 server what a migration needs."""
 
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 
 import attrs
 import msgspec
 
+from cli.migrate.cross_check import CheckedListing, find_versions
 from cli.migrate.minio.detection import is_minio
 from cli.migrate.plan import portable_id
 from cli.migrate.provenance import BucketBirth
@@ -21,7 +22,7 @@ from ext.remotes.attributes import (
     shows_tags,
     tags_of_tagging,
 )
-from ext.remotes.listing import KeyListing, ListedVersion, list_key
+from ext.remotes.listing import KeyListing, ListedVersion
 from ext.remotes.steps import with_retries
 from s3.objects.imports import CREATED_HEADER, OTHER_ACCOUNTS, SLASHES_HEADER, TAKES_IMPORTS
 from s3.objects.lock import Lock
@@ -32,6 +33,10 @@ _ABSENT_OR_MARKER = frozenset({404, 405})  # the statuses of a HEAD
 _CUSTOMER_KEY = (
     "The source refuses to send this version. That is normal if it is encrypted with a client's key (SSE-C); copy "
     "it with a program that has the key."
+)
+_ARCHIVED = (
+    "This version is archived in the source. To copy it, restore it there, delete any newer versions of its key from "
+    "the target, and run the command again."
 )
 _OTHER_ACCOUNTS = (
     "Other accounts of the source have buckets, which this key cannot see. Copy them with a key of each account. To "
@@ -46,8 +51,7 @@ class ServerSource(MigrationSource):
     def __init__(self, server: RemoteS3) -> None:
         self._server = server
         self.access_key = server.access_key
-        # For each bucket, whether it is known to allow reading tags, and to announce them in x-amz-tagging-count.
-        self._counts_tags: dict[str, bool] = {}
+        self._tag_counts = _TagCounts()
         self._creation_dates: dict[str, str] = {}  # from the last ListBuckets
 
     async def aclose(self) -> None:
@@ -56,12 +60,18 @@ class ServerSource(MigrationSource):
 
     async def bucket_names(self) -> list[str]:
         """Sends ListBuckets."""
-        listing = await self._server.document(RemoteRequest("GET"), "ListAllMyBucketsResult")
-        self._creation_dates = {
-            bucket.get("Name") or "": bucket.get("CreationDate") or ""
-            for bucket in listing.child("Buckets").all("Bucket")
-        }
-        return list(self._creation_dates)
+        dates: dict[str, str] = {}
+        query: dict[str, str] = {}
+        while True:
+            request = RemoteRequest("GET", query=query)
+            page = await self._server.document(request, "ListAllMyBucketsResult")
+            for bucket in page.child("Buckets").all("Bucket"):
+                dates[bucket.get("Name") or ""] = bucket.get("CreationDate") or ""
+            token = page.get("ContinuationToken")
+            if not token or token in query.values():
+                self._creation_dates = dates
+                return list(dates)
+            query = {"continuation-token": token}
 
     async def unlisted_buckets(self, listed: Sequence[str], /) -> Finding | None:
         """Asks a storectl about its other accounts. It tells only the default account."""
@@ -86,7 +96,8 @@ class ServerSource(MigrationSource):
 
     async def is_minio(self, buckets: Sequence[str], /) -> bool:
         """Judges by the responses."""
-        return await is_minio(self._server, buckets)
+        self._tag_counts.is_promised = await is_minio(self._server, buckets)
+        return self._tag_counts.is_promised
 
     async def has_order_keys(self, bucket: str, /) -> bool:
         """Judges by whether the server takes imports."""
@@ -120,10 +131,12 @@ class ServerSource(MigrationSource):
         """Takes a sub-resource that the server does not know for an absent one."""
         request = RemoteRequest("GET", bucket, query={name: ""})
         try:
-            if name == "policy":
-                _, body = await with_retries(partial(self._server.call, request))
+            _, body = await with_retries(partial(self._server.call, request))
+            if not body.strip():
+                return None
+            if name == "policy" and not body.lstrip().startswith(b"<"):
                 return Element(name, body.decode(errors="replace"))
-            setting = await with_retries(partial(self._server.document, request))
+            setting = self._server.parse(body)
         except RemoteError as error:
             if error.status in {404, 405, 501}:
                 return None
@@ -146,13 +159,15 @@ class ServerSource(MigrationSource):
             raise RemoteError(self._server.url, 200, "MalformedJSON", str(error)) from error
         return quota.size or quota.quota
 
-    async def listing(self, bucket: str, _report: Callable[[Finding], None], /) -> SourceListing:
-        """Leaves nothing out."""
-        return KeyListing(self._server, bucket)
+    async def listing(self, bucket: str, report: Callable[[Finding], None], /) -> SourceListing:
+        """Checks the listing of versions against that of objects."""
+        await self._head_bucket(bucket)  # it shows whether the server is storectl
+        is_versioned = await self.setting(bucket, "versioning") is not None
+        return CheckedListing(self._server, bucket, report, is_versioned)
 
     async def versions(self, bucket: str, key: str) -> list[ListedVersion]:
         """Lists the key."""
-        return await list_key(self._server, bucket, key)
+        return await find_versions(self._server, bucket, key)
 
     async def serves_unlisted(
         self, bucket: str, key: str, copies: Sequence[ListedVersion], /
@@ -172,28 +187,71 @@ class ServerSource(MigrationSource):
 
     def original(self, bucket: str, key: str, version: ListedVersion, /) -> OriginalVersion:
         """Sends no request yet."""
-        return _Original(self._server, bucket, key, version, self._counts_tags)
+        return _Original(self._server, bucket, key, version, self._tag_counts)
 
     def refusal(self, error: RemoteError) -> str:
-        """Recognizes the response to a read without the client's key."""
-        is_refusal = (error.server, error.status) == (self._server.url, 400)
-        return f"{_CUSTOMER_KEY} {error}" if is_refusal else ""
+        """Recognizes an archived version, and the response to a read without the client's key."""
+        if error.server != self._server.url:
+            return ""
+        if error.code == "InvalidObjectState":
+            return _ARCHIVED
+        is_invalid = error.status == 400 and error.code in {"InvalidRequest", "InvalidArgument"}
+        return f"{_CUSTOMER_KEY} {error}" if is_invalid and "encrypt" in str(error).lower() else ""
 
 
-@attrs.frozen
+@attrs.define
+class _TagCounts:
+    """Where a version without the header x-amz-tagging-count is known to have no tags.
+
+    Some servers never send it, or only for a GET, and all omit it if the caller may not read tags.
+
+    Attributes:
+        is_promised: The server is known to send it.
+        is_reliable: The experience with each pair of a bucket and a method.
+    """
+
+    is_promised: bool = False
+    is_reliable: dict[tuple[str, str], bool] = attrs.field(factory=dict)
+
+
+@attrs.define
 class _Original(OriginalVersion):
     _server: RemoteS3
     _bucket: str
     _key: str
     _version: ListedVersion
-    _counts_tags: dict[str, bool]
+    _tag_counts: _TagCounts
+    _method: str = ""  # of the last response
+    _accepts_gzip: bool = False
 
     async def head(self) -> Mapping[str, str]:
-        headers, _ = await self._server.call(self._read("HEAD"))
-        return headers
+        try:
+            async with self._open("HEAD") as response:
+                await self._server.read(response.body)
+                return response.headers
+        except RemoteError as error:
+            if error.status in {400, 403}:  # only the response to a GET has the reason
+                await self.probe()
+            raise
 
     def open(self, span: range | None = None) -> AbstractAsyncContextManager[RemoteResponse]:
-        return self._server.open(self._read("GET", span))
+        return self._open("GET", span)
+
+    @asynccontextmanager
+    async def _open(self, method: str, span: range | None = None) -> AsyncIterator[RemoteResponse]:
+        """It checks the ETag itself, because SeaweedFS compares If-Match with that of the current version."""
+        while True:
+            async with self._server.open(self._read(method, span)) as response:
+                size = self._version.size if span is None else len(span)
+                # Google unpacks an object with gzip unless the request accepts that, whereas a proxy may then pack any.
+                if response.headers.get("content-length") != str(size) and not self._accepts_gzip:
+                    self._accepts_gzip = True
+                    continue
+                if not self._version.has_etag(response.headers.get("etag", "")):
+                    raise RemoteError(self._server.url, 412, "PreconditionFailed", "")
+                self._method = method
+                yield response
+                return
 
     async def attributes(
         self, headers: Mapping[str, str], /, *, has_lock: bool
@@ -203,11 +261,14 @@ class _Original(OriginalVersion):
         A server omits those headers if the caller may not read them, which must be an error instead of a silent loss.
         """
         request = RemoteRequest("GET", self._bucket, self._key, self._version.query)
-        read = partial(read_subresource, self._server, request)
+        read = partial(read_subresource, self._server, request, headers=headers)
         tags: Mapping[str, str] = {}
-        if shows_tags(headers) or not self._counts_tags.get(self._bucket):
+        counts = self._tag_counts
+        kind = self._bucket, self._method
+        if shows_tags(headers) or not counts.is_reliable.get(kind):
             tags = tags_of_tagging(await read("tagging"))
-            self._counts_tags[self._bucket] = shows_tags(headers) == bool(tags)
+            if tags or counts.is_promised or self._server.is_storectl:
+                counts.is_reliable.setdefault(kind, shows_tags(headers) == bool(tags))
         lock = lock_of_response(headers)
         if has_lock and not lock.mode:
             retention = await read("retention")
@@ -236,10 +297,17 @@ class _Original(OriginalVersion):
     async def verify(self) -> None:
         """Does nothing, because a server checks what it sends."""
 
+    async def probe(self) -> None:
+        """Asks for the first byte."""
+        request = self._read("GET", range(1) if self._version.size else None)
+        async with self._server.open(request) as response:
+            if response.headers.get("content-length") in {"0", "1"}:  # so that the connection stays
+                await self._server.read(response.body)
+
     def _read(self, method: str, span: range | None = None, /, **query: str) -> RemoteRequest:
         headers = {"x-amz-checksum-mode": "ENABLED"}
-        if self._version.etag:  # the null version can be replaced at any time
-            headers["if-match"] = f'"{self._version.etag}"'
+        if self._accepts_gzip:
+            headers["accept-encoding"] = "gzip"
         if span is not None:
             headers["range"] = f"bytes={span.start}-{span.stop - 1}"
         return RemoteRequest(method, self._bucket, self._key, self._version.query | query, headers)

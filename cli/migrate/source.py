@@ -14,7 +14,7 @@ from s3.remote import RemoteError, RemoteResponse
 
 
 class SourceListing(Protocol):
-    """The keys of a bucket in order."""
+    """The keys of a bucket in order, except for a few."""
 
     async def next(self) -> ListedKey | None:
         """Returns the next key, or None at the end."""
@@ -44,6 +44,10 @@ class OriginalVersion(abc.ABC):
     @abc.abstractmethod
     async def verify(self) -> None:
         """Checks the data by the source's own checksums. It is called where the ETag has not confirmed the data."""
+
+    async def probe(self) -> None:
+        """Raises the error that a copy would meet if the source refuses to send the data."""
+        await self.verify()
 
 
 class MigrationSource(abc.ABC):

@@ -53,8 +53,12 @@ async def read_attributes(
     request = RemoteRequest("GET", bucket, key, version.query)
     headers, _ = await server.call(attrs.evolve(request, method="HEAD"))
     tags: dict[str, str] = {}
-    if shows_tags(headers):
-        tags = tags_of_tagging(await read_subresource(server, request, "tagging"))
+    if shows_tags(headers) or not server.is_storectl:  # some servers never announce tags
+        try:
+            tags = tags_of_tagging(await read_subresource(server, request, "tagging", headers))
+        except RemoteError as error:
+            if error.status != 403 or shows_tags(headers):
+                raise
     return VersionAttributes(headers, tags, lock_of_response(headers))
 
 
@@ -87,10 +91,20 @@ def attribute_updates(
     ]
 
 
-async def read_subresource(server: RemoteS3, request: RemoteRequest, name: str) -> Element:
-    """Returns a document about a version, which is empty if the version or the server has no such thing."""
+async def read_subresource(
+    server: RemoteS3, request: RemoteRequest, name: str, headers: Mapping[str, str]
+) -> Element:
+    """Returns a document about the version with these headers. It is empty if there is no such thing."""
     try:
-        return await server.document(attrs.evolve(request, query={name: "", **request.query}))
+        async with server.open(attrs.evolve(request, query={name: "", **request.query})) as answer:
+            # A server that does not know the sub-resource may send the object instead.
+            if "last-modified" in answer.headers and all(
+                answer.headers.get(header) == headers.get(header)
+                for header in ("content-length", "last-modified")
+            ):
+                return Element("")
+            body = await server.read(answer.body)
+        return server.parse(body) if body.strip() else Element("")
     except RemoteError as error:
         if error.status == 501 or error.code in {"NoSuchObjectLockConfiguration", "NoSuchTagSet"}:
             return Element("")

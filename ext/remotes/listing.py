@@ -1,12 +1,15 @@
 """Lists the keys of a bucket on any S3 server, each with all its versions."""
 
 from collections import deque
+from collections.abc import Sequence
 from functools import partial
+from typing import NamedTuple
 from urllib.parse import unquote_plus
 
 import attrs
 import msgspec
 
+from cluster.objects.model import NULL
 from ext.remotes.steps import with_retries
 from s3.objects.imports import ETAG_FORMAT
 from s3.protocol.dates import parse_date
@@ -38,44 +41,63 @@ class ListedVersion(msgspec.Struct, frozen=True, kw_only=True):
         """Whether its ETag has a form that can be imported."""
         return ETAG_FORMAT.fullmatch(self.etag) is not None
 
+    def has_etag(self, etag: str) -> bool:
+        """Returns whether an ETag from another response, with or without quotes, is its own, or either is empty."""
+        other = etag.removeprefix("W/").strip('"')
+        return not (self.etag and other) or self.etag == other
+
 
 @attrs.frozen
 class ListedKey:
-    """A key with its versions, oldest first."""
+    """A key with its versions, oldest first. If it `is_contradictory`, their order is unknown."""
 
     key: str
     versions: list[ListedVersion] = attrs.field(factory=list)
+    is_contradictory: bool = False
+
+
+class ListingEntry(NamedTuple):
+    """A version with its IsLatest, which is None if the listing does not have it."""
+
+    version: ListedVersion
+    is_latest: bool | None
 
 
 @attrs.define
 class KeyListing:
-    """The keys with a prefix in the server's order. It holds one page, and all versions of one key, in memory."""
+    """The keys with a prefix, sorted within each page. It holds one page, and all versions of one key, in memory.
+
+    Without `has_versions`, or once the server has said that it cannot list versions, it lists the current objects.
+    """
 
     _server: RemoteS3
     _bucket: str
     _prefix: str = ""
     _page_size: int = 1000
-    _has_versions: bool = True  # False once the server has said that it cannot list versions
+    _has_versions: bool = True
     _position: dict[str, str] | None = attrs.field(factory=dict)  # None after the last page
-    _keys: deque[ListedKey] = attrs.field(factory=deque)  # the versions are still newest first
+    _unfinished: dict[str, list[ListingEntry]] = attrs.field(factory=dict)
+    _keys: deque[tuple[str, list[ListingEntry]]] = attrs.field(factory=deque)
 
     async def next(self) -> ListedKey | None:
         """Returns the next key, or None at the end. Raises RemoteError."""
-        # The versions of the last key of a page may continue on the next page.
-        while len(self._keys) < 2 and self._position is not None:
+        while not self._keys and self._position is not None:
             await with_retries(partial(self._read_page, self._position))
         if not self._keys:
             return None
-        listed = self._keys.popleft()
-        listed.versions.reverse()
-        return listed
+        key, entries = self._keys.popleft()
+        return order_versions(key, entries, is_ordered=self._server.is_storectl)
 
     async def newest(self) -> ListedVersion | None:
-        """Returns the newest version of the key that equals the prefix, from the first page alone."""
+        """Returns the newest version of the key that equals the prefix, from the first page alone if possible."""
         await self._read_page({})
-        if not self._keys or self._keys[0].key != self._prefix:
+        entries = (dict(self._keys) | self._unfinished).get(self._prefix)
+        if not entries:
             return None
-        return self._keys[0].versions[0]
+        if entries[0].is_latest is not False:
+            return entries[0].version
+        versions = await list_key(self._server, self._bucket, self._prefix)
+        return versions[-1] if versions else None
 
     async def _read_page(self, position: dict[str, str]) -> None:
         kind = {"versions": ""} if self._has_versions else {"list-type": "2"}
@@ -88,39 +110,85 @@ class KeyListing:
                 raise
             self._has_versions = False
             return
+        if page.name == "ListBucketResult" and page.all("Contents"):  # it ignores ?versions
+            self._has_versions = False
         try:
-            entries = [
-                (_key_of(page, entry, "Key"), _version_of(entry))
-                for entry in page.children
-                if entry.name in {"Version", "DeleteMarker", "Contents"}
-            ]
+            self._add_page(page)
         except ValueError as error:
             raise RemoteError(self._server.url, 200, "MalformedListing", str(error)) from error
-        for key, version in entries:
-            if not key:  # a request for it would address the bucket
-                raise RemoteError(self._server.url, 200, "MalformedListing", "a key is empty")
-            if not self._keys or self._keys[-1].key != key:
-                self._keys.append(ListedKey(key))
-            self._keys[-1].versions.append(version)
-        self._position = self._next_position(page)
-        if self._position == position:
-            raise RemoteError(self._server.url, 200, "MalformedListing", "it does not advance")
 
-    def _next_position(self, page: Element) -> dict[str, str] | None:
+    def _add_page(self, page: Element) -> None:
+        """Raises ValueError."""
+        if not page.name.startswith("List"):
+            raise ValueError(f"the response is a {page.name}")
+        last_key = ""
+        for entry in page.children:
+            if entry.name in {"Version", "DeleteMarker", "Contents"}:
+                last_key = _key_of(page, entry, "Key")
+                if not last_key:  # a request for it would address the bucket
+                    raise ValueError("a key is empty")
+                is_latest = {"true": True, "false": False}.get(entry.get("IsLatest") or "")
+                listed = ListingEntry(_version_of(entry), is_latest)
+                self._unfinished.setdefault(last_key, []).append(listed)
+        position = self._next_position(page, last_key)
+        if position is not None and (position == self._position or not all(position.values())):
+            raise ValueError("it does not advance")
+        self._position = position
+        # The last key may continue on the next page. If delete markers are listed apart, another key may come last.
+        marker = (position or {}).get("key-marker", "")
+        boundary = min(last_key, marker) if marker in self._unfinished else last_key
+        for key in sorted(self._unfinished):
+            if position is None or key < boundary:
+                self._keys.append((key, self._unfinished.pop(key)))
+
+    def _next_position(self, page: Element, last_key: str) -> dict[str, str] | None:
         if page.get("IsTruncated") != "true":
             return None
         if not self._has_versions:
-            return {"continuation-token": page.get("NextContinuationToken") or ""}
+            token = page.get("NextContinuationToken")
+            return {"continuation-token": token} if token else {"marker": last_key}
         position = {"key-marker": _key_of(page, page, "NextKeyMarker")}
         if version_id := page.get("NextVersionIdMarker"):
             position["version-id-marker"] = version_id
         return position
 
 
-async def list_key(server: RemoteS3, bucket: str, key: str) -> list[ListedVersion]:
+def order_versions(key: str, entries: Sequence[ListingEntry], *, is_ordered: bool) -> ListedKey:
+    """Orders the entries of a key by IsLatest and by their times. The order of the listing only breaks ties.
+
+    The listing of storectl `is_ordered` even where the times are not, as after the correction of a clock.
+    """
+    if is_ordered:
+        return ListedKey(key, [entry.version for entry in reversed(entries)])
+    distinct = list(dict.fromkeys(entries))  # a page may repeat the end of the previous one
+    if distinct[0].is_latest or not distinct[-1].is_latest:  # the newest is not last
+        distinct.reverse()
+    if any(entry.is_latest and entry.version.version_id != NULL for entry in distinct):
+        # SeaweedFS calls the null version the latest even if the key has newer ones.
+        stale = [
+            entry for entry in distinct if entry.is_latest and entry.version.version_id == NULL
+        ]
+        others = [entry for entry in distinct if entry not in stale]
+        distinct = [*(entry._replace(is_latest=False) for entry in stale), *others]
+    distinct.sort(key=lambda entry: (bool(entry.is_latest), entry.version.mtime_ms))
+    flags = [entry.is_latest for entry in distinct]
+    has_one_latest = flags.count(True) == 1 or set(flags) == {None}
+    has_unique_ids = len({entry.version.version_id for entry in distinct}) == len(distinct)
+    versions = [entry.version for entry in distinct]
+    return ListedKey(key, versions, is_contradictory=not (has_one_latest and has_unique_ids))
+
+
+async def list_key(
+    server: RemoteS3, bucket: str, key: str, *, has_versions: bool = True
+) -> list[ListedVersion]:
     """Returns the versions of one key, oldest first. Raises RemoteError."""
-    first = await KeyListing(server, bucket, key, page_size=100).next()
-    return first.versions if first is not None and first.key == key else []
+    first = await KeyListing(server, bucket, key, page_size=100, has_versions=has_versions).next()
+    if first is None or first.key != key:
+        return []
+    if first.is_contradictory:
+        message = "it shows several current versions or none, or one id for two versions"
+        raise RemoteError(server.url, 200, "ContradictoryListing", message)
+    return first.versions
 
 
 def _key_of(page: Element, parent: Element, name: str) -> str:

@@ -1,4 +1,4 @@
-"""Runs storectl, MinIO, Garage and SeaweedFS as single nodes, for the comparison of their features.
+"""Runs storectl, MinIO, Garage, SeaweedFS and rclone as single nodes, to compare their features and to migrate them.
 
 Each store has its default settings, plus those that a compared feature needs. `make interop` installs the programs.
 """
@@ -109,6 +109,16 @@ def seaweedfs(root, webhook):
     finally:  # no option moves these sockets
         for number, part in enumerate(parts):
             Path(f"/tmp/seaweedfs-{part}-grpc-{s3 + 4 + number}.sock").unlink(missing_ok=True)
+
+
+@contextlib.contextmanager
+def rclone(root):
+    port = free_port()
+    keys = secrets.token_hex(10), secrets.token_hex(20)
+    (root / "files").mkdir()
+    command = [PROGRAMS / "rclone", "serve", "s3", "files", f"--addr=127.0.0.1:{port}"]
+    with _serving([*command, f"--auth-key={','.join(keys)}", "--config="], root, {}, port):
+        yield Store(f"http://127.0.0.1:{port}", *keys)
 
 
 @contextlib.contextmanager

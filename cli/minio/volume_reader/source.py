@@ -14,7 +14,7 @@ from cli.minio.volume_reader.base import Volume, VolumeKey
 from cli.minio.volume_reader.buckets import VolumeBucket, read_volume_bucket
 from cli.minio.volume_reader.data import PlainData, StripedData
 from cli.minio.volume_reader.gaps import GapError
-from cli.minio.volume_reader.versions import VolumeVersion
+from cli.minio.volume_reader.versions import UnreadableVersion, VolumeVersion
 from cluster.base.errors import ConfigError
 from ext.remotes.attributes import VersionAttributes
 from ext.remotes.listing import ListedKey, ListedVersion
@@ -110,7 +110,9 @@ class _Listing:
             volume_key = self._page.popleft()
             for finding in volume_key.findings:
                 self._report(finding)
-            if volume_key.versions:
+            # Without its newest version, an older one would become current.
+            is_cut = any(isinstance(last, UnreadableVersion) for last in volume_key.history[-1:])
+            if volume_key.versions and not is_cut:
                 return ListedKey(volume_key.key, volume_key.versions)
         return None
 

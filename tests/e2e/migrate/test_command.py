@@ -236,10 +236,7 @@ def test_a_bucket_that_only_the_target_has_is_kept_and_fails_a_run_that_deletes(
     assert stores.new.head_object(Bucket="gone", Key="key")
 
 
-def test_the_copy_that_a_user_has_made_of_an_unreadable_object_is_not_deleted(stores):
-    source, target = stores.nodes
-    for s3 in (stores.old, stores.new):
-        s3.create_bucket(Bucket="secret")
+def put_with_customer_key(node, path):
     key, prefix = bytes(32), "x-amz-server-side-encryption-customer"
     headers = {
         f"{prefix}-algorithm": "AES256",
@@ -249,8 +246,27 @@ def test_the_copy_that_a_user_has_made_of_an_unreadable_object_is_not_deleted(st
         "x-forwarded-for": "192.0.2.1",
         "x-forwarded-proto": "https",
     }
-    with closing(Client(source.endpoint, source.access_key, source.secret_key)) as client:
-        assert client.ask("PUT", "/secret/key", b"data", headers=headers)[0] == 200
+    with closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
+        assert client.ask("PUT", path, b"data", headers=headers)[0] == 200
+
+
+def test_an_older_version_does_not_stand_in_for_an_unreadable_one(stores):
+    old, at = stores.old, {"Bucket": "outdated"}
+    old.create_bucket(**at)
+    old.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Enabled"})
+    old.put_object(**at, Key="key", Body=b"superseded")
+    put_with_customer_key(stores.nodes[0], "/outdated/key")
+    assert findings(migrate(*stores.nodes, "outdated", status=1)) == [(True, "key")]
+    assert snapshot(stores.new, "outdated")["keys"] == {}
+    old.put_object(**at, Key="key", Body=b"current")
+    assert migrate(*stores.nodes, "outdated", status=1)["counts"]["copied_versions"] == 2
+
+
+def test_the_copy_that_a_user_has_made_of_an_unreadable_object_is_not_deleted(stores):
+    source, target = stores.nodes
+    for s3 in (stores.old, stores.new):
+        s3.create_bucket(Bucket="secret")
+    put_with_customer_key(source, "/secret/key")
     stores.new.put_object(Bucket="secret", Key="key", Body=b"data")
     report = migrate(source, target, "secret", "--delete", "--accept-source", status=1)
     (finding,) = report["findings"]
