@@ -14,6 +14,7 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.fair_budget import fixed_budget, holding
 from cluster.base.requesters import on_behalf_of
 from cluster.base.supervision import Background
+from cluster.node.core import Core
 from ext.rewind.pages import Rewinder, open_rewinder
 from s3.authorization.admin_actions import may_administer
 from s3.delegation import ACT_AS_ACCOUNT, BUCKET_OWNER, DelegatedS3, S3Call, S3Caller, local_caller
@@ -45,7 +46,7 @@ def rewind_operations(find_s3: Callable[[], DelegatedS3]) -> list[AdminOperation
         except S3Error as error:
             message = f"the versions of bucket {bucket} cannot be listed: {error.message}"
             raise AdminError(error.status, message) from None
-        date_of_hybrid = context.node.core.clock_watch.history().latest_date_ms
+        date_of_hybrid = _calibrate_dates(context.node.core)
         with on_behalf_of(requester_of(request.identity, request.head, request.route)):
             async with holding(slots, seconds=_WAIT_SECONDS):
                 yield await open_rewinder(s3.context, request, prefix, to_ms, date_of_hybrid)
@@ -124,6 +125,14 @@ class RunningPages:
         if not page.is_fetched.is_set():
             page.is_fetched.set()
             del self._pages[name]
+
+
+def _calibrate_dates(core: Core) -> Callable[[int], int]:
+    """Returns a function that dates a hybrid time. It is exact for the times since the last leap of that clock."""
+    history = core.clock_watch.history()
+    # The history ignores leaps of up to MAX_SKEW_MS, such as that of a restart.
+    error_ms = history.latest_date_ms(core.clock.tick().hlc) - core.runtime.wall_ms()
+    return lambda hybrid_ms: history.latest_date_ms(hybrid_ms) - error_ms
 
 
 def _s3_caller(context: AdminContext) -> S3Caller:

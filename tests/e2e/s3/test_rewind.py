@@ -207,6 +207,22 @@ def test_the_new_versions_are_replicated(node, tmp_path):
         block_until(lambda: contents(remote, "copy") == {"k": b"old"}, 60)
 
 
+def test_a_migrated_version_counts_from_its_arrival_also_after_a_crash(node):
+    create(node, "migrated", {})
+    node.kill()
+    node.start()  # the hybrid clock leaps
+    marks = {}
+    for data in (b"first", b"second"):
+        headers = {"x-amz-storectl-last-modified": "2020-01-01T00:00:00.000Z"}
+        send_s3(node.state, "PUT", "migrated", "k", body=data, headers=headers)
+        time.sleep(0.1)
+        marks[data] = mark()
+        time.sleep(0.1)
+    for data, to in marks.items():
+        text_output(node, "bucket", "rewind", "migrated", to, "--yes")
+        assert contents(node, "migrated") == {"k": data}
+
+
 @pytest.mark.parametrize("victim", ["command", "node"])
 def test_a_rewind_that_is_killed_halfway_can_be_repeated(node, tmp_path, victim):
     keys = [f"{number:04}" for number in range(600)]  # two pages
