@@ -8,9 +8,10 @@ import base64
 import hashlib
 import re
 import ssl
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from datetime import UTC, datetime
+from typing import TypeVar
 from urllib.parse import quote, urlsplit
 
 import attrs
@@ -34,6 +35,8 @@ _MAX_DOCUMENT_BYTES = 16 << 20
 # It includes the names that AWS allowed until 2018, and has no character with a meaning in a URL.
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _NO_VALUES: Mapping[str, str] = {}
+_DELAYS_SECONDS = (0.25, 0.5, 1, 2, 4, 8, 15, 30)  # together enough for a server to restart
+_T = TypeVar("_T")
 
 
 class RemoteError(Exception):
@@ -44,12 +47,14 @@ class RemoteError(Exception):
         self.server = server
         self.status = status
         self.code = code
-        self.was_retried = False  # set by a caller that gives up, so that its own callers do too
+        self.is_final = False  # `with_retries` must not repeat the request
+        self.has_new_region = False  # the client now signs for the right one
 
     @property
     def is_transient(self) -> bool:
         """Whether the same request may succeed later. A write may have taken effect all the same."""
-        return self.status in {0, 408, 429, 500, 502, 503, 504} or self.code == "RequestTimeout"
+        is_passing = self.status in {0, 408, 429, 500, 502, 503, 504}
+        return is_passing or self.has_new_region or self.code == "RequestTimeout"
 
 
 @attrs.frozen
@@ -108,6 +113,7 @@ class RemoteS3:
         now: Returns the time in seconds since 1970.
         region: The region to sign for. It is corrected when the server names another one.
         tls: Verifies the server's certificate.
+        session_token: That of temporary credentials.
         user_agent: With the default, storectl answers as AWS does, even if it has a dialect.
         is_storectl: Whether a response to HeadBucket has shown that the server is storectl.
     """
@@ -118,6 +124,7 @@ class RemoteS3:
     now: Callable[[], float]
     region: str = "us-east-1"
     tls: ssl.SSLContext = attrs.field(factory=trust_authorities)
+    session_token: str = attrs.field(default="", repr=False)
     user_agent: bytes = OWN_USER_AGENT
     is_storectl: bool = attrs.field(init=False, default=False)
     _idle: list[_Connection] = attrs.field(init=False, factory=list)
@@ -130,6 +137,7 @@ class RemoteS3:
     @asynccontextmanager
     async def open(self, request: RemoteRequest) -> AsyncIterator[RemoteResponse]:
         """Sends a request once, and provides the response. This and reading its body raise RemoteError."""
+        region = self.region
         with _network_errors(self.url):
             connection, response = await self._send(self._encode(request))
         pieces = response.aiter_stream()
@@ -142,7 +150,9 @@ class RemoteS3:
             self.is_storectl |= TAKES_IMPORTS in headers
             body = _Body(self.url, pieces)
             if not 200 <= response.status < 300:
-                raise self._error(response.status, await self.read(body))
+                error = self._error(response.status, await self.read(body))
+                error.has_new_region = self.region != region
+                raise error
             yield RemoteResponse(headers, body)
         finally:
             with trio.CancelScope(shield=True):  # it does not wait for the server
@@ -153,13 +163,11 @@ class RemoteS3:
 
     async def call(self, request: RemoteRequest) -> tuple[Mapping[str, str], bytes]:
         """Returns the headers and the body, at most 16 MiB, of the response to a request. Raises RemoteError."""
-        region = self.region
         try:
             async with self.open(request) as response:
                 return response.headers, await self.read(response.body)
-        except RemoteError:
-            # The request is sent again only if the error has corrected the region.
-            if region == self.region or not isinstance(request.body, bytes):
+        except RemoteError as error:
+            if not (error.has_new_region and isinstance(request.body, bytes)):
                 raise
         async with self.open(request) as response:
             return response.headers, await self.read(response.body)
@@ -215,6 +223,8 @@ class RemoteS3:
         if isinstance(request.body, bytes):
             payload = hashlib.sha256(request.body).hexdigest()
         headers += (b"host", url.netloc.encode()), (b"user-agent", self.user_agent)
+        if self.session_token:
+            headers.append((b"x-amz-security-token", self.session_token.encode()))
         path = self._path(request)
         query = "&".join(f"{name}={quote(text, safe='')}" for name, text in request.query.items())
         head = RequestHead(
@@ -277,13 +287,123 @@ class RemoteS3:
         return RemoteError(self.url, status, code, error.get("Message") or "")
 
 
-def completion_document(parts: Iterable[tuple[int, str]]) -> bytes:
-    """Returns the body of a CompleteMultipartUpload, given the number and the ETag of each part."""
-    listed = (
-        f"<Part>{element('PartNumber', number)}{element('ETag', etag)}</Part>"
-        for number, etag in parts
-    )
-    return document("CompleteMultipartUpload", "".join(listed))
+@attrs.frozen
+class RemoteObject:
+    """A key on a server. Its coroutines make one attempt, and raise RemoteError. All requests have `_headers`."""
+
+    server: RemoteS3
+    bucket: str
+    key: str
+    _headers: Mapping[str, str] = _NO_VALUES
+
+    def request(
+        self,
+        method: str,
+        query: Mapping[str, str] = _NO_VALUES,
+        headers: Mapping[str, str] = _NO_VALUES,
+        body: bytes | AsyncIterable[bytes] = b"",
+    ) -> RemoteRequest:
+        """Returns a request about the key."""
+        headers = {**headers, **self._headers}
+        return RemoteRequest(method, self.bucket, self.key, query, headers, body)
+
+    async def put(self, body: bytes | AsyncIterable[bytes], headers: Mapping[str, str]) -> str:
+        """Stores an object, and returns its version id, or "" if it has none."""
+        stored, _ = await self.server.call(self.request("PUT", {}, headers, body))
+        return stored.get("x-amz-version-id", "")
+
+    async def delete(self, headers: Mapping[str, str] = _NO_VALUES) -> str:
+        """Deletes the key, and returns the version id of the delete marker, or "" if there is none."""
+        stored, _ = await self.server.call(self.request("DELETE", {}, headers))
+        return stored.get("x-amz-version-id", "")
+
+    async def begin_upload(self, headers: Mapping[str, str] = _NO_VALUES) -> "RemoteUpload":
+        """Creates a multipart upload."""
+        created = await self.server.document(self.request("POST", {"uploads": ""}, headers))
+        if upload_id := created.get("UploadId"):
+            return RemoteUpload(self, upload_id)
+        raise RemoteError(self.server.url, 200, "MalformedXML", "the new upload has no id")
+
+    async def abort_uploads(self) -> None:
+        """Aborts the unfinished multipart uploads of the key."""
+        listing = RemoteRequest("GET", self.bucket, query={"uploads": "", "prefix": self.key})
+        for upload in (await self.server.document(listing)).all("Upload"):
+            if upload.child("Key").text == self.key and (upload_id := upload.get("UploadId")):
+                await RemoteUpload(self, upload_id).abort()
+
+
+@attrs.frozen
+class RemoteUpload:
+    """A multipart upload, with the `etags` of its parts by their numbers. Its coroutines are like those of its key."""
+
+    _object: RemoteObject
+    upload_id: str
+    etags: dict[int, str] = attrs.field(init=False, factory=dict)
+
+    async def put_part(
+        self, number: int, body: bytes | AsyncIterable[bytes], headers: Mapping[str, str]
+    ) -> None:
+        """Stores a part. Several may be sent at once."""
+        query = {"partNumber": str(number), "uploadId": self.upload_id}
+        stored, _ = await self._object.server.call(
+            self._object.request("PUT", query, headers, body)
+        )
+        self.etags[number] = stored.get("etag", "")
+
+    async def resume(self) -> bool:
+        """Reads the ETags of the parts that have arrived. Returns False if the upload no longer exists."""
+        while True:
+            marker = max(self.etags, default=0)
+            query = {"uploadId": self.upload_id, "part-number-marker": str(marker)}
+            try:
+                page = await self._object.server.document(self._object.request("GET", query))
+            except RemoteError as error:
+                if error.code != "NoSuchUpload":
+                    raise
+                return False
+            for part in page.all("Part"):
+                if (number := part.get("PartNumber") or "").isdecimal():
+                    self.etags[int(number)] = part.get("ETag") or ""
+            if page.get("IsTruncated") != "true" or max(self.etags, default=0) == marker:
+                return True
+
+    async def complete(self, headers: Mapping[str, str] = _NO_VALUES) -> str:
+        """Returns the version id, or "" if the response has none, as is the case after a slow completion."""
+        parts = (
+            f"<Part>{element('PartNumber', number)}{element('ETag', etag)}</Part>"
+            for number, etag in sorted(self.etags.items())
+        )
+        body = document("CompleteMultipartUpload", "".join(parts))
+        request = self._object.request("POST", {"uploadId": self.upload_id}, headers, body)
+        stored, content = await self._object.server.call(request)
+        self._object.server.parse(content, "CompleteMultipartUploadResult")
+        return stored.get("x-amz-version-id", "")
+
+    async def abort(self) -> None:
+        """Frees the parts, if the upload still exists."""
+        request = self._object.request("DELETE", {"uploadId": self.upload_id})
+        try:
+            await self._object.server.call(request)
+        except RemoteError as error:
+            if error.code not in {"NoSuchUpload", "NoSuchKey"}:
+                raise
+
+
+async def with_retries(step: Callable[[], Awaitable[_T]], retries: int | None = None) -> _T:
+    """Returns the result of `step`, which is repeated while its RemoteError is transient, by default for a minute.
+
+    Calls may be nested. The outer ones do not repeat what an inner one has given up on.
+    """
+    delays = iter(_DELAYS_SECONDS[:retries])
+    while True:
+        try:
+            return await step()
+        except RemoteError as error:
+            delay = next(delays, 0)
+            error.is_final |= not delay
+            if error.is_final or not error.is_transient:
+                raise
+        await trio.sleep(delay)
 
 
 @contextmanager

@@ -6,9 +6,9 @@ import os
 import ssl
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 import attrs
@@ -22,9 +22,11 @@ from cli.s3_client import S3Answer
 from cluster.base.errors import ConfigError
 from cluster.state.pem_files import read_authorities
 from ext.minio.encryption import NONCE_BYTES, SALT_BYTES, decrypt_message, encrypt_message
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 
-_PAUSES_SECONDS = (0.25, 0.5, 1.0, 2.0)  # before each further attempt
+_T = TypeVar("_T")
+_RETRIES = 4
+_POLL_SECONDS = 2.0
 
 
 class McClient:
@@ -37,43 +39,56 @@ class McClient:
             raise McError(f"the URL {alias.url} is invalid: {error}") from error
         if not alias.access_key:
             raise McError(f"the alias of {alias.url} has no keys: give them to `mc alias set`")
-        self._token = {"x-amz-security-token": alias.session_token} if alias.session_token else {}
-        self._remote = RemoteS3(
+        self.remote = RemoteS3(
             alias.url,
             alias.access_key,
             alias.secret_key,
             time.time,
             tls=_make_tls(alias.url),
+            session_token=alias.session_token,
             user_agent=b"storectl-mc",
         )
 
     def send(
         self, method: str, bucket: str = "", key: str = "", *, accept: str = "", **parts: Any
     ) -> S3Answer:
-        """Sends a request with the `parts` of a RemoteRequest, and retries it while the failure may be transient.
+        """Sends a request with the `parts` of a RemoteRequest. See `run`.
 
-        If the server's error code is `accept`, the answer is returned without a body, and nothing is raised. It waits
-        for as long as the server says that it is not ready, as during an import.
+        If the server's error code is `accept`, the answer is returned without a body, and nothing is raised.
         """
         request = RemoteRequest(method, bucket, key, **parts)
-        request = attrs.evolve(request, headers={**request.headers, **self._token})
-        pauses = iter(_PAUSES_SECONDS)
-        while True:
+
+        async def step() -> S3Answer:
             try:
-                return S3Answer(200, *trio.run(self._call, request))
+                return S3Answer(200, *await self._call(request))
             except RemoteError as error:
-                if error.code == accept:
-                    return S3Answer(error.status, {}, b"")
-                is_transient = error.status == 503 or error.code in {
-                    "ConnectError",
-                    "ConnectTimeout",
-                }
-                pause = next(pauses, None)
-                if not is_transient or pause is None:
-                    raise McError(str(error), error.code) from error
-                time.sleep(pause)
+                if error.code != accept:
+                    raise
+                return S3Answer(error.status, {}, b"")
+
+        return self.run(step)
+
+    def run(self, step: Callable[[], Awaitable[_T]]) -> _T:
+        """Returns the result of an operation of `remote`, which is retried if the server has not accepted it.
+
+        It waits for as long as the server says that it is not ready, as during an import.
+        """
+
+        async def attempt() -> _T:
+            try:
+                async with aclosing(self.remote):
+                    return await step()
+            except RemoteError as error:
                 if error.status == 503:
-                    self._wait_ready()
+                    await trio.to_thread.run_sync(self._wait_ready, abandon_on_cancel=True)
+                elif error.code not in {"ConnectError", "ConnectTimeout"}:
+                    error.is_final = True  # a write may have taken effect
+                raise
+
+        try:
+            return trio.run(with_retries, attempt, _RETRIES)
+        except RemoteError as error:
+            raise McError(str(error), error.code) from error
 
     def admin(
         self,
@@ -91,7 +106,7 @@ class McClient:
         the answer of this route with the secret key. `accept` is as in `send`.
         """
         method, name = route.split()
-        secret = self._remote.secret_key
+        secret = self.remote.secret_key
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
         if encrypts:
             content = encrypt_message(
@@ -104,32 +119,28 @@ class McClient:
         try:
             return json.loads(decrypt_message(secret, answer) if decrypts else answer)
         except ValueError as error:
-            raise McError(f"{self._remote.url} does not answer as MinIO does: {error}") from error
+            raise McError(f"{self.remote.url} does not answer as MinIO does: {error}") from error
 
     async def _call(self, request: RemoteRequest) -> tuple[Mapping[str, str], bytes]:
-        async with aclosing(self._remote):
-            try:
-                headers, body = await self._remote.call(request)
-            except RemoteError as error:
-                if (request.method, error.status) != ("HEAD", 400):
-                    raise
-                with suppress(RemoteError):  # only an error with a body names the server's region
-                    await self._remote.call(attrs.evolve(request, method="GET", key=""))
-                headers, body = await self._remote.call(request)
-        if request.method == "POST" and not request.is_admin_call:
-            self._remote.parse(body)  # a slow operation reports its error after status 200
-        return headers, body
+        try:
+            return await self.remote.call(request)
+        except RemoteError as error:
+            if (request.method, error.status) != ("HEAD", 400):
+                raise
+        with suppress(RemoteError):  # only an error with a body names the server's region
+            await self.remote.call(attrs.evolve(request, method="GET", key=""))
+        return await self.remote.call(request)
 
     def _wait_ready(self) -> None:
         reported = ""
         while True:
-            status, reason = ask_health(self._remote.url)
+            status, reason = ask_health(self.remote.url)
             if status != 503:
                 return
             if reason != reported:
                 print(f"mc: waiting for the server: {reason}", file=sys.stderr)
                 reported = reason
-            time.sleep(_PAUSES_SECONDS[-1])
+            time.sleep(_POLL_SECONDS)
 
 
 alias_argument = click.argument("alias", callback=lambda _, __, name: McClient(require_alias(name)))

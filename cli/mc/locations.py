@@ -3,7 +3,7 @@
 import itertools
 import os
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from functools import partial
@@ -17,7 +17,7 @@ from cli.mc.aliases import find_alias, require_alias
 from cli.mc.client import McClient
 from cli.mc.session import McError
 from cli.s3_client import S3Answer
-from s3.remote import completion_document
+from s3.remote import RemoteObject
 
 _PIECE_BYTES = 16 << 20  # with 10,000 parts, an object has at most 156 GiB
 _COPIED_HEADERS = (
@@ -191,20 +191,19 @@ class ServerLocation:
         if len(first) < 2:
             self.send("PUT", headers=headers, body=b"".join(first))
             return
-        begun = self.send("POST", query={"uploads": ""}, headers=headers).xml()
-        upload = {"uploadId": begun.findtext("UploadId", "")}
-        parts = []
-        with ExitStack() as on_error:
-            on_error.callback(self._abort, upload)
+        run = self.client.run
+        if not self.key:
+            raise McError("name an object, as in ALIAS/BUCKET/KEY")
+        target = RemoteObject(self.client.remote, self.bucket, self.key)
+        upload = run(partial(target.begin_upload, headers))
+        try:
             for number, piece in enumerate(itertools.chain(first, rest), 1):
-                answer = self.send("PUT", query=upload | {"partNumber": str(number)}, body=piece)
-                parts.append((number, answer.headers["etag"]))
-            self.send("POST", query=upload, body=completion_document(parts))
-            on_error.pop_all()
-
-    def _abort(self, upload: Mapping[str, str]) -> None:
-        with suppress(McError):  # the first error is the one to report
-            self.send("DELETE", query=upload)
+                run(partial(upload.put_part, number, piece, {}))
+            run(upload.complete)
+        except BaseException:
+            with suppress(McError):  # the first error is the one to report
+                run(upload.abort)
+            raise
 
     def _list_keys(self, query: dict[str, str]) -> Iterator[McEntry]:
         query |= {"list-type": "2", "encoding-type": "url", "prefix": self.key}

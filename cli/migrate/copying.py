@@ -10,7 +10,7 @@ import base64
 import hashlib
 import math
 import re
-from collections.abc import AsyncIterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from itertools import accumulate, pairwise
@@ -23,11 +23,10 @@ from cli.migrate.context import BucketMigration
 from cli.migrate.source import OriginalVersion
 from cluster.base.supervision import run_for_each
 from ext.remotes.listing import ListedVersion
-from ext.remotes.steps import with_retries
 from s3.bodies.decoding import MAX_PUT_BYTES
 from s3.ops.objects import MAX_PARTS
 from s3.protocol.checksums import ALGORITHMS
-from s3.remote import RemoteError, RemoteRequest, RemoteResponse, completion_document
+from s3.remote import RemoteError, RemoteObject, RemoteResponse, RemoteUpload, with_retries
 
 _MD5_ETAG = re.compile(r"[0-9a-f]{32}(?:-([1-9][0-9]{0,4}))?")
 _RANGE_BYTES = 64 << 20  # of a part, if the original parts are unknown
@@ -50,6 +49,10 @@ class VersionCopy:
     original: OriginalVersion
     conditions: Mapping[str, str]
     identity: Mapping[str, str]
+
+    @property
+    def _copy(self) -> RemoteObject:
+        return RemoteObject(self.bucket.run.target, self.bucket.name, self.key)
 
     async def run(self) -> str:
         """Returns the id of the copy, which is empty in an unversioned bucket. Raises RemoteError."""
@@ -76,16 +79,15 @@ class VersionCopy:
                     for name in _CHECKSUM_HEADERS.keys() & original.headers.keys()
                     if "-" not in original.headers[name]  # not a checksum of checksums
                 }
-                request = self._write("PUT", {}, headers, original.body)
                 try:
-                    stored, _ = await run.target.call(request)
+                    version_id = await self._copy.put(original.body, headers)
                 except RemoteError as error:
                     if trusts_etag and error.code == "BadDigest":
                         raise _ETagMismatchError from error
                     raise
         run.report.counts.copied_bytes += self.version.size
         self._report(original.headers, matches_etag=md5 == self.version.etag)
-        return stored.get("x-amz-version-id", "")
+        return version_id
 
     async def _upload(self, *, trusts_etag: bool) -> str:
         run = self.bucket.run
@@ -99,19 +101,20 @@ class VersionCopy:
         for name in _CHECKSUM_HEADERS.keys() & original.keys():
             headers["x-amz-checksum-algorithm"] = _CHECKSUM_HEADERS[name]
             headers["x-amz-checksum-type"] = "COMPOSITE" if "-" in original[name] else "FULL_OBJECT"
-        await self._abort_earlier_uploads()
-        created = await run.target.document(self._write("POST", {"uploads": ""}, headers))
-        upload = {"uploadId": created.get("UploadId") or ""}
+        await self._copy.abort_uploads()  # of an interrupted migration
+        upload = await self._copy.begin_upload(headers)
         try:
-            parts = await self._send_parts(upload, self._ranges(sizes), trusts_etag=trusts_etag)
-            matches_etag = _multipart_etag([part.md5 for part in parts]) == self.version.etag
+            md5s = await self._send_parts(upload, self._ranges(sizes), trusts_etag=trusts_etag)
+            matches_etag = _multipart_etag(md5s) == self.version.etag
             if trusts_etag and not matches_etag:
                 run.report.counts.copied_bytes -= self.version.size
                 raise _ETagMismatchError  # noqa: TRY301 - the upload must be aborted
-            version_id = await self._complete(upload, parts)
+            headers = {"x-amz-mp-object-size": str(self.version.size), **self.conditions}
+            # A repeated completion is quick, and has the same result.
+            version_id = await upload.complete(headers) or await upload.complete(headers)
         except BaseException:
             with trio.move_on_after(_ABORT_SECONDS, shield=True), suppress(RemoteError):
-                await run.target.call(self._write("DELETE", upload))
+                await upload.abort()
             raise
         self._report(original, matches_etag=matches_etag or not sizes)
         return version_id
@@ -125,29 +128,19 @@ class VersionCopy:
         stops = list(accumulate(sizes)) if sizes else [*range(step, size, step), size]
         return [range(start, stop) for start, stop in pairwise([0, *stops])]
 
-    async def _abort_earlier_uploads(self) -> None:
-        """Frees the space of what an interrupted migration has left of this key."""
-        target = self.bucket.run.target
-        query = {"uploads": "", "prefix": self.key}
-        listing = await target.document(RemoteRequest("GET", self.bucket.name, query=query))
-        for upload in listing.all("Upload"):
-            if upload.child("Key").text == self.key:
-                await target.call(self._write("DELETE", {"uploadId": upload.get("UploadId") or ""}))
-
     async def _send_parts(
-        self, upload: Mapping[str, str], spans: Sequence[range | None], *, trusts_etag: bool
-    ) -> list["_SentPart"]:
+        self, upload: RemoteUpload, spans: Sequence[range | None], *, trusts_etag: bool
+    ) -> list[str]:
+        """Returns the MD5 of each part."""
         run = self.bucket.run
-        sent: dict[int, _SentPart] = {}
+        md5s: dict[int, str] = {}
 
         async def send(number: int, span: range | None) -> None:
             md5 = "" if trusts_etag else await digest_of(self.original.open(span), "md5")
             async with self.original.open(span) as part:
-                query = {"partNumber": str(number), **upload}
                 headers = _body_headers(part.headers, md5)
-                stored, _ = await run.target.call(self._write("PUT", query, headers, part.body))
-            etag = stored["etag"].strip('"')
-            sent[number] = _SentPart(number, etag, md5 or etag)
+                await upload.put_part(number, part.body, headers)
+            md5s[number] = md5 or upload.etags[number].strip('"')
             run.report.counts.copied_bytes += int(headers["content-length"])
 
         async def keep_sending(index: int) -> None:
@@ -155,17 +148,7 @@ class VersionCopy:
                 await with_retries(partial(send, index + 1, spans[index]))
 
         await run_for_each(range(len(spans)), keep_sending, _PARTS_AT_ONCE)
-        return [sent[number] for number in sorted(sent)]
-
-    async def _complete(self, upload: Mapping[str, str], parts: Sequence["_SentPart"]) -> str:
-        body = completion_document((part.number, part.etag) for part in parts)
-        headers = {"x-amz-mp-object-size": str(self.version.size), **self.conditions}
-        request = self._write("POST", upload, headers, body)
-        target = self.bucket.run.target
-        await target.document(request, "CompleteMultipartUploadResult")
-        # A slow completion has no version id in its head, whereas a repeated one is quick and has the same result.
-        stored, _ = await target.call(request)
-        return stored.get("x-amz-version-id", "")
+        return [md5s[number] for number in sorted(md5s)]
 
     async def _describe(self, headers: Mapping[str, str]) -> dict[str, str]:
         attributes = await self.original.attributes(headers, has_lock=self.bucket.has_lock)
@@ -185,22 +168,6 @@ class VersionCopy:
                 "source does not use MD5 for ETags, or the object is corrupt there."
             )
             self.bucket.report(reason, self.key, self.version, is_loss=False)
-
-    def _write(
-        self,
-        method: str,
-        query: Mapping[str, str],
-        headers: Mapping[str, str] | None = None,
-        body: bytes | AsyncIterable[bytes] = b"",
-    ) -> RemoteRequest:
-        return RemoteRequest(method, self.bucket.name, self.key, query, headers or {}, body)
-
-
-@attrs.frozen
-class _SentPart:
-    number: int
-    etag: str  # in the target
-    md5: str
 
 
 async def digest_of(read: AbstractAsyncContextManager[RemoteResponse], algorithm: str) -> str:

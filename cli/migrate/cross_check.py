@@ -11,8 +11,7 @@ import attrs
 
 from cli.migrate.report import Finding
 from ext.remotes.listing import KeyListing, ListedKey, ListedVersion, list_key
-from ext.remotes.steps import with_retries
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 
 MAX_DISORDER = 10_000  # keys that wait for their counterpart in a listing with another order
 # More than a KeyListing holds. An object is thus listed before its versions, and cannot be too new for their listing.

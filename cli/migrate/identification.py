@@ -6,9 +6,8 @@ from cli.migrate.context import BucketMigration
 from cli.migrate.plan import plan_key
 from cli.migrate.provenance import Provenance, judge_source
 from ext.remotes.listing import KeyListing, list_key
-from ext.remotes.steps import with_retries
 from s3.objects.imports import CREATED_HEADER, PROVENANCE_HEADER, PROVENANCE_QUERY
-from s3.remote import RemoteError, RemoteRequest
+from s3.remote import RemoteError, RemoteRequest, with_retries
 
 
 async def identify_source(bucket: BucketMigration) -> bool:

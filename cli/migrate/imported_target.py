@@ -16,9 +16,8 @@ from cli.exits import fail
 from cli.migrate.report import EXAMPLES_KEPT
 from cli.migrate.source import MigrationSource
 from cluster.base.errors import ConfigError
-from ext.remotes.steps import with_retries
 from s3.objects.imports import IMPORT_STATUS, MAY_IMPORT, NOTHING_IMPORTED, ImportStatus
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 
 _UNKNOWN = "nothing was copied, because TARGET does not say whether it has imported MinIO in place"
 _WAYS_OUT = (

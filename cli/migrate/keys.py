@@ -11,10 +11,9 @@ from cli.migrate.plan import may_keep_order, plan_key, portable_id
 from cluster.objects.model import NULL
 from ext.remotes.attributes import VersionAttributes, attribute_updates, read_attributes
 from ext.remotes.listing import ListedVersion, list_key
-from ext.remotes.steps import with_retries
 from s3.objects.imports import IMPORTED_TIME, IMPORTED_VERSION
 from s3.objects.lock import COMPLIANCE, date_text
-from s3.remote import RemoteError, RemoteRequest
+from s3.remote import RemoteError, RemoteObject, RemoteRequest, with_retries
 
 _OVERTAKEN = (
     "The target has a newer version of this key, which must stay on top. To copy this one, delete the newer "
@@ -188,8 +187,8 @@ async def _copy(
         counts.copied_bytes += original.size
     elif original.is_marker:
         headers = {IMPORTED_TIME: date_text(original.mtime_ms), **identity}
-        stored, _ = await run.target.call(RemoteRequest("DELETE", bucket.name, key, {}, headers))
-        await _record(bucket, key, original, stored.get("x-amz-version-id", ""))
+        new_id = await RemoteObject(run.target, bucket.name, key).delete(headers)
+        await _record(bucket, key, original, new_id)
     else:
         # A write that replaces the null version would destroy what a client has written since the listing.
         conditions = {}

@@ -23,11 +23,10 @@ from ext.remotes.attributes import (
     tags_of_tagging,
 )
 from ext.remotes.listing import KeyListing, ListedVersion
-from ext.remotes.steps import with_retries
 from s3.objects.imports import CREATED_HEADER, OTHER_ACCOUNTS, SLASHES_HEADER, TAKES_IMPORTS
 from s3.objects.lock import Lock
 from s3.protocol.xml import Element
-from s3.remote import RemoteError, RemoteRequest, RemoteResponse, RemoteS3
+from s3.remote import RemoteError, RemoteRequest, RemoteResponse, RemoteS3, with_retries
 
 _ABSENT_OR_MARKER = frozenset({404, 405})  # the statuses of a HEAD
 _CUSTOMER_KEY = (

@@ -9,11 +9,10 @@ from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
 from cli.migrate.source import MigrationSource
 from ext.minio.bucket_policies import translate_bucket_policy
-from ext.remotes.steps import with_retries
 from s3.objects.imports import SLASHES_HEADER, takes_ids
 from s3.policies.conditions import PolicyError
 from s3.protocol.xml import Element, document, element
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 
 # The sub-resources that are copied. The policy comes last, because it may deny the other changes.
 _SETTINGS = (

@@ -10,11 +10,10 @@ import attrs
 import msgspec
 
 from cluster.objects.model import NULL
-from ext.remotes.steps import with_retries
 from s3.objects.imports import ETAG_FORMAT
 from s3.protocol.dates import parse_date
 from s3.protocol.xml import Element
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 
 
 class ListedVersion(msgspec.Struct, frozen=True, kw_only=True):

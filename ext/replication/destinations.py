@@ -170,7 +170,7 @@ class ClusterDestination:
     async def update(self, source: SourceVersion) -> None:
         """See Destination."""
         headers = identity_headers(source.version, source.meta.changed) | source.attribute_headers()
-        request = Transfer(source, self.target).request("PUT", {REPLICA_ATTRIBUTES: ""}, headers)
+        request = self.target.at(source.key).request("PUT", {REPLICA_ATTRIBUTES: ""}, headers)
         try:
             await self.target.server.call(request)
         except RemoteError as error:
@@ -204,7 +204,7 @@ class OtherDestination:
         self, sources: Sequence[SourceVersion], candidate: ListedVersion
     ) -> dict[bytes, str]:
         """Returns the order key and the id of an object in the destination, if it is the replica of a source."""
-        request = Transfer(sources[0], self.target).request("HEAD", candidate.query)
+        request = self.target.at(sources[0].key).request("HEAD", candidate.query)
         try:
             headers, _ = await self.target.server.call(request)
         except RemoteError as error:

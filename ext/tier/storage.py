@@ -108,7 +108,7 @@ class RemoteTiers:
     ) -> AsyncIterator["RemoteCopy"]:
         # A node without tiers need not load the HTTP client.
         from ext.tier.copies import RemoteCopy  # noqa: PLC0415
-        from s3.remote import RemoteError  # noqa: PLC0415
+        from s3.remote import RemoteError, RemoteObject  # noqa: PLC0415
 
         try:
             location = location or (await self._registry.find(tier)).settings.location
@@ -117,7 +117,7 @@ class RemoteTiers:
             raise TierUnavailableError(tier, str(error)) from error
         key = location.prefix + copy_name(self._core.layout.origin, copy_id)
         try:
-            yield RemoteCopy(client, location.bucket, key)
+            yield RemoteCopy(RemoteObject(client, location.bucket, key))
         except RemoteError as error:
             if error.code in {"NoSuchKey", "InvalidRange"}:
                 raise CorruptError(

@@ -3,8 +3,7 @@
 from collections.abc import Sequence
 from functools import partial
 
-from ext.remotes.steps import with_retries
-from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 
 # MinIO names this owner in every listing, which still shows behind a proxy that replaces the header Server.
 _OWNER = b"<ID>02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4</ID>"

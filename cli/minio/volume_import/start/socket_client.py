@@ -42,5 +42,5 @@ class SocketS3(RemoteS3):
         error = super()._error(status, body)
         if status == 507 or error.is_transient:
             error.status = 0
-            error.was_retried = status == 507
+            error.is_final = status == 507
         return error
