@@ -139,6 +139,9 @@ def migrate_command(
     get new ids, unless SOURCE is MinIO or storectl. All data is verified before it becomes visible. SOURCE is
     only read.
 
+    For temporary credentials of SOURCE, set STORECTL_SOURCE_SESSION_TOKEN. SOURCE, but not TARGET, is reached through
+    the proxy in HTTPS_PROXY or HTTP_PROXY, unless it is in NO_PROXY or has a loopback address.
+
     SOURCE can also be the directories of a stopped MinIO, such as /data or '/mnt/a{1...4},/mnt/b{1...4}'. Without
     BUCKET, their users, keys, groups, policies and quotas are carried over, too, which needs --state, --endpoint or
     --profile for TARGET.
@@ -204,6 +207,7 @@ def _open_server_source(
     """Ends the command if the source is the target, or if its key is missing."""
     from cli.migrate.run import open_server  # noqa: PLC0415
     from cli.migrate.server import ServerSource  # noqa: PLC0415
+    from s3.proxy import proxy_of_environment  # noqa: PLC0415
 
     url = _url(source)
     if url == target_url:
@@ -213,7 +217,11 @@ def _open_server_source(
             "give the access key by --source-access-key or STORECTL_SOURCE_ACCESS_KEY", exits.USAGE
         )
     secret = _secret(secret_file, "--source-secret-file", "STORECTL_SOURCE_SECRET_KEY")
-    return ServerSource(open_server(url, access_key, secret, trust))
+    server = open_server(url, access_key, secret, trust)
+    server.session_token = os.environ.get("STORECTL_SOURCE_SESSION_TOKEN", "").strip()
+    with exit_on_error():
+        server.proxy = proxy_of_environment(url)
+    return ServerSource(server)
 
 
 def _url(text: str) -> str:

@@ -26,6 +26,7 @@ from s3.objects.imports import TAKES_IMPORTS
 from s3.protocol.messages import OWN_USER_AGENT, Headers, RequestHead
 from s3.protocol.unsupported import MINIO_PATHS
 from s3.protocol.xml import Element, document, element, parse_xml  # noqa: TID251 - it parses responses, not requests
+from s3.proxy import HttpProxy
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 
 _CONNECT_SECONDS = 15.0
@@ -49,6 +50,11 @@ class RemoteError(Exception):
         self.code = code
         self.is_final = False  # `with_retries` must not repeat the request
         self.has_new_region = False  # the client now signs for the right one
+
+    @property
+    def is_general(self) -> bool:
+        """Whether all other requests would fail, too, because the server is down or the credentials have ended."""
+        return not self.status or self.code in {"ExpiredToken", "InvalidAccessKeyId"}
 
     @property
     def is_transient(self) -> bool:
@@ -114,6 +120,7 @@ class RemoteS3:
         region: The region to sign for. It is corrected when the server names another one.
         tls: Verifies the server's certificate.
         session_token: That of temporary credentials.
+        proxy: It is asked for a tunnel to a server with TLS, and otherwise gets the requests.
         user_agent: With the default, storectl answers as AWS does, even if it has a dialect.
         is_storectl: Whether a response to HeadBucket has shown that the server is storectl.
     """
@@ -125,6 +132,7 @@ class RemoteS3:
     region: str = "us-east-1"
     tls: ssl.SSLContext = attrs.field(factory=trust_authorities)
     session_token: str = attrs.field(default="", repr=False)
+    proxy: HttpProxy | None = None
     user_agent: bytes = OWN_USER_AGENT
     is_storectl: bool = attrs.field(init=False, default=False)
     _idle: list[_Connection] = attrs.field(init=False, factory=list)
@@ -206,14 +214,16 @@ class RemoteS3:
         return _Connection(origin, await self._connect(origin), keepalive_expiry=_IDLE_SECONDS)
 
     async def _connect(self, origin: httpcore2.Origin) -> httpcore2.AsyncNetworkStream:
-        host = origin.host.decode()
+        hop = origin if self.proxy is None else self.proxy.origin
         try:
             async with fail_after_waiting(_CONNECT_SECONDS):
-                stream = await httpcore2.TrioBackend().connect_tcp(host, origin.port)
+                stream = await httpcore2.TrioBackend().connect_tcp(hop.host.decode(), hop.port)
         except trio.TooSlowError:
             raise httpcore2.ConnectTimeout(f"no answer in {_CONNECT_SECONDS:.0f} s") from None
         if origin.scheme == b"https":
-            stream = await stream.start_tls(self.tls, host, _CONNECT_SECONDS)
+            if self.proxy is not None:
+                stream = await self.proxy.tunnel(stream, origin, _CONNECT_SECONDS)
+            stream = await stream.start_tls(self.tls, origin.host.decode(), _CONNECT_SECONDS)
         return stream
 
     def _encode(self, request: RemoteRequest) -> httpcore2.Request:
@@ -243,6 +253,9 @@ class RemoteS3:
             payload=payload,
         )
         target = f"{path}?{query}" if query else path
+        if self.proxy is not None and url.scheme == "http":
+            target = f"http://{url.netloc}{target}"
+            headers += self.proxy.headers
         return httpcore2.Request(
             request.method,
             httpcore2.URL(scheme=url.scheme, host=url.hostname or "", port=url.port, target=target),

@@ -50,7 +50,7 @@ async def migrate_bucket(run: Migration, name: str) -> None:
         else:
             run.report.add(Finding(is_loss=True, reason=_OTHER_SOURCE, bucket=name))
     except RemoteError as error:
-        if not error.status:
+        if error.is_general:
             raise
         run.report.add(
             Finding(is_loss=True, reason=f"This bucket is incomplete. {error}", bucket=name)
@@ -66,7 +66,7 @@ async def report_surplus_buckets(run: Migration, originals: Sequence[str]) -> No
     try:
         copies = await ServerSource(run.target).bucket_names()
     except RemoteError as error:
-        if not error.status:
+        if error.is_general:
             raise
         reason = f"Buckets that were deleted from the source may be left in the target. {error}"
         run.report.add(Finding(is_loss=False, reason=reason, subject="the list of buckets"))

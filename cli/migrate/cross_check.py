@@ -114,7 +114,7 @@ class CheckedListing:
         try:
             versions = await with_retries(partial(self._confirmed_versions, key))
         except RemoteError as error:
-            if not error.status:
+            if error.is_general:
                 raise
             reason = f"This key was left out. {error}"
             self._report(Finding(is_loss=True, reason=reason, bucket=self._bucket, key=key))

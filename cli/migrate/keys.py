@@ -66,7 +66,7 @@ async def migrate_key(
     try:
         await with_retries(attempt)
     except RemoteError as error:
-        if not error.status:
+        if error.is_general:
             raise
         advice = _NO_KMS_KEY if error.code == "KMS.NotFoundException" else ""
         bucket.report(f"{_INCOMPLETE} {error}{advice}", key)

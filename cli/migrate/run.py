@@ -28,6 +28,7 @@ from cluster.state.pem_files import read_authorities
 from s3.remote import RemoteError, RemoteS3
 
 _RESUME = "Run the same command again to continue."
+_RENEW = "Run the command again with valid credentials to continue."
 
 
 @attrs.frozen
@@ -142,9 +143,9 @@ async def migrate_store(
                     await report_surplus_buckets(run, names)
             except RemoteError as error:
                 problem = str(error).rstrip(".")
-                interruption = Interruption(
-                    f"{problem}. {_RESUME}", exits.UNREACHABLE, has_begun=True
-                )
+                status = exits.CONFIG if error.status else exits.UNREACHABLE
+                advice = _RENEW if error.status else _RESUME
+                interruption = Interruption(f"{problem}. {advice}", status, has_begun=True)
             nursery.cancel_scope.cancel()
         # The quotas come last, as a bucket may exceed its own.
         if minio is not None and interruption is None:

@@ -129,7 +129,7 @@ async def copy_settings(bucket: BucketMigration) -> None:
         try:
             await step()
         except RemoteError as error:
-            if not error.status:
+            if error.is_general:
                 raise
             _report(run, name, setting, f"This setting was not copied. {error}")
 

@@ -22,10 +22,10 @@ _HEADERS = (
 )  # fmt: skip
 
 
-def connect(server):
+def connect(server, service="s3"):
     """Returns a botocore client for anything that has an endpoint and a key pair."""
     return SESSION.create_client(
-        "s3",
+        service,
         endpoint_url=server.endpoint,
         region_name="us-east-1",
         aws_access_key_id=server.access_key,
