@@ -352,20 +352,20 @@ def test_attachments_end_as_the_last_submission_says(console, page, node):
 def test_the_editors_of_groups_and_roles_refuse_a_change(console, page, node):
     inline = "group", "staff", "own"
     for request in (
-        iam.AddUser("eve"),
+        iam.AddUser("fay"),
         groups.AddGroup("staff"),
         inline_policies.SetInlinePolicy(*inline, policy("Allow")),
         roles.AddRole("audit", policy_of(trusting("root:root"))),
     ):
         send_request(node.state, request)
     for tab, name, item, change in (
-        ("groups", "staff", "Members", groups.AddGroupMember("staff", "eve")),
+        ("groups", "staff", "Members", groups.AddGroupMember("staff", "fay")),
         ("groups", "staff", "Inline policy own", inline_policies.RemoveInlinePolicy(*inline)),
         (
             "roles",
             "audit",
             "Trust policy",
-            roles.SetTrustPolicy("audit", policy_of(trusting("root:user/eve"))),
+            roles.SetTrustPolicy("audit", policy_of(trusting("root:user/fay"))),
         ),
     ):
         console.visit(f"/access/{tab}")
