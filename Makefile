@@ -1,12 +1,8 @@
 # `make start` runs one node on local directories, `make cluster` runs three nodes as a cluster, and `make test` runs
-# the checks and tests. Each creates the virtual environment (.venv) first. They require only Python 3.11 or newer,
+# the checks and tests. Each creates the virtual environment (.venv) first. They require only Python 3.15 or newer,
 # and make.
 
-# Prefer the system's Python if its minor version is that of python3. Distributions build it with profile-guided
-# optimisation, which pyenv omits, and it is the one in the container image.
-VERSION_OF := -c 'import ensurepip, sys; print(sys.version_info[:2])' 2>/dev/null
-PYTHON ?= $(shell system=$$(/usr/bin/python3 $(VERSION_OF)) && [ "$$system" = "$$(python3 $(VERSION_OF))" ] \
-  && echo /usr/bin/python3 || echo python3)
+PYTHON ?= python3
 BIN := .venv/bin
 STAMP := .venv/.installed
 CLIENTS := boto3 awscli s3cmd minio s3fs
@@ -29,10 +25,10 @@ chaos: .venv/.runtime
 
 env: $(STAMP)
 
-# A failed attempt, as on Debian without python3-venv, leaves an environment without pip, which must not be used.
+# A failed attempt may leave an environment without pip, which must not be used.
 .venv/bin/python:
 	@echo "creating .venv"
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "storectl needs Python 3.11 or newer; set PYTHON=")'
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 15) and "storectl needs Python 3.15 or newer; set PYTHON=")'
 	@$(PYTHON) -m venv .venv || { rm -rf .venv; exit 1; }
 
 .venv/.runtime: requirements.txt pyproject.toml | .venv/bin/python
@@ -234,15 +230,18 @@ soak: MINUTES = 60
 soak: $(STAMP)
 	@$(BIN)/python -m tests.soak --minutes $(MINUTES)
 
-.venv/.fuzzer: tests/fuzz/requirements.txt $(STAMP)
+# The fuzzer has no build for Python 3.15, so it has an environment of its own.
+FUZZ_PYTHON ?= python3.14
+.cache/fuzz/.installed: tests/fuzz/requirements.txt requirements-dev.txt
 	@echo "installing the fuzzer"
-	@$(BIN)/python $(PIP) install --require-hashes -r $<
+	@$(FUZZ_PYTHON) -m venv --clear $(@D)
+	@$(@D)/bin/python $(PIP) install --require-hashes $(^:%=-r %)
 	@touch $@
 
 # The time limit applies to each target (tests/fuzz/targets.py). TARGET= selects one or more of them.
 SECONDS = 300
-fuzz: .venv/.fuzzer
-	@$(BIN)/python -m tests.fuzz --seconds $(SECONDS) $(TARGET)
+fuzz: .cache/fuzz/.installed
+	@.cache/fuzz/bin/python -m tests.fuzz --seconds $(SECONDS) $(TARGET)
 
 # Runs all checks of a release that have not passed on this code, one at a time. See docs/releasing.md.
 proofs: $(STAMP)
@@ -256,14 +255,14 @@ dist: $(STAMP)
 
 # Regenerates the pinned requirements, and with UPGRADE=1 takes the newest versions that are allowed. Needs uv on the
 # PATH. The files name no index, so each machine uses its own.
-UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --no-header \
-  --no-emit-index-url --no-annotate $(if $(UPGRADE),--upgrade)
+UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --no-header \
+  --no-emit-index-url --no-annotate $(if $(UPGRADE),--upgrade) --python-version $${version:-3.15}
 lock:
 	@$(UV_COMPILE) pyproject.toml requirements.in -o requirements.txt
 	@$(UV_COMPILE) pyproject.toml requirements.in --group dev --all-extras -c requirements.txt -o requirements-dev.txt
 	@$(UV_COMPILE) pyproject.toml requirements.in --all-extras -c requirements-dev.txt -o deploy/requirements.txt
 	@$(UV_COMPILE) --group docs -o tests/docs/requirements.txt
-	@$(UV_COMPILE) --group fuzz -o tests/fuzz/requirements.txt
+	@version=3.14; $(UV_COMPILE) --group fuzz -o tests/fuzz/requirements.txt
 	@for client in 'boto3[crt]' awscli s3cmd minio s3fs deltalake; do \
 	  echo "$$client" | $(UV_COMPILE) - -o tests/support/e2e/clients/$${client%%[*}.txt || exit 1; \
 	done

@@ -18,7 +18,7 @@ jobs:
       - uses: actions/checkout@v4
         with: {persist-credentials: false}
       - uses: actions/setup-python@v5
-        with: {python-version: "3.11"}
+        with: {python-version: "3.15"}
       - run: pip install pip-audit uv
       - name: Check the pinned dependencies for known vulnerabilities
         run: pip-audit --strict --disable-pip --requirement deploy/requirements.txt
@@ -38,7 +38,7 @@ jobs:
       - uses: actions/checkout@v4
         with: {persist-credentials: false}
       - uses: actions/setup-python@v5
-        with: {python-version: "3.11"}
+        with: {python-version: "3.15"}
       - name: Check that the tag is the version
         if: github.event_name == 'push'
         run: test "$GITHUB_REF_NAME" = "v$(python -c 'import storectl; print(storectl.__version__)')"

@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 45
     container:
       # The Makefile installs Debian's packages, and Ubuntu has no chromium-headless-shell.
-      image: debian:bookworm
+      image: python:3.15-slim-bookworm
       # The tests kill process trees, mount file systems, and keep their files, including scripts, in /dev/shm.
       options: --init --privileged --tmpfs /dev/shm:exec,size=6g
     env:
@@ -24,7 +24,7 @@ jobs:
         run: |
           apt-get update
           DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
-            ca-certificates git iproute2 make openssl procps python3-venv
+            ca-certificates git iproute2 make openssl procps
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with: {persist-credentials: false}

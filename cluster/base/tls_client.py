@@ -5,10 +5,10 @@ from collections.abc import Iterator
 
 from cluster.base.errors import ConfigError
 
-# From Python 3.13 on, the default context has the strict flag. That refuses an authority without a key usage, as
+# The default context has the strict flag. That refuses an authority without a key usage, as
 # `openssl req -x509` makes it, which curl and Go accept.
 EXCLUDED_FLAGS = ssl.VERIFY_X509_STRICT
-# An intermediate authority can be trusted without its root. Before Python 3.13, the default context lacks this flag.
+# An intermediate authority can be trusted without its root.
 INCLUDED_FLAGS = ssl.VERIFY_X509_PARTIAL_CHAIN
 _NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "UNKNOWN_PROTOCOL"})
 

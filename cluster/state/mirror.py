@@ -164,7 +164,7 @@ def _is_own(path: Path) -> bool:
     An operator may keep a secret off this disk by a link or a mount, and a copy would defeat that.
     """
     try:
-        status = path.lstat()  # from Python 3.14, `is_file` hides an I/O error
+        status = path.lstat()  # `is_file` would hide an I/O error
     except FileNotFoundError:
         return False
     return stat.S_ISREG(status.st_mode) and status.st_dev == path.parent.stat().st_dev

@@ -80,7 +80,7 @@ async def open_client() -> AsyncIterator[KubernetesClient]:
         port = os.environ["KUBERNETES_SERVICE_PORT"]
         namespace = await trio.Path(_ACCOUNT, "namespace").read_text()
         trusted = await trio.Path(_ACCOUNT, "ca.crt").read_text()
-        # Unlike the default context of Python 3.13, this one accepts the authorities of older clusters.
+        # Unlike the default context, this one accepts the authorities of older clusters.
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         tls.load_verify_locations(cadata=trusted)
         server_name = choose_server_name(host, trusted)

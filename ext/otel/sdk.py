@@ -41,7 +41,7 @@ def take_sdk_error() -> str:
 
 
 class _TlsAdapter(HTTPAdapter):
-    """Gives connections a context without the strict flag of Python 3.13. The SDK adds the certificates to it."""
+    """Gives connections a context without the strict flag. The SDK adds the certificates to it."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -1,6 +1,4 @@
 """Every client trusts an authority from a plain `openssl req -x509`, and says why it does not trust a server.
-
-Only the default context of Python 3.13 and newer refuses such an authority, so run this with such a version, too.
 """
 
 import contextlib

@@ -1,7 +1,7 @@
 """Builds deploy/Containerfile with buildah, which needs root, but neither a container engine nor a registry.
 
-The base is a minimal Debian from debootstrap, in place of debian:trixie-slim. Layers are kept in .cache/image, so
-only the first build takes minutes.
+The base is a minimal Debian from debootstrap with the Python of these tests, in place of python:3.15-slim-trixie. Layers
+are kept in .cache/image, so only the first build takes minutes.
 """
 
 import contextlib
@@ -12,6 +12,7 @@ import os
 import shutil
 import ssl
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -23,7 +24,7 @@ from tests.support.checkout import ROOT
 
 _STORAGE = (ROOT / ".cache").resolve() / "image"
 _RELEASE = "trixie"
-_BASE = f"localhost/{_RELEASE}"
+_BASE = f"localhost/python-{_RELEASE}"
 _AUTHORITIES = "/run/authorities.pem"  # those of this machine, which may reach PyPI through a proxy
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -93,6 +94,9 @@ def _make_base() -> None:
     with tempfile.TemporaryDirectory(dir=_STORAGE) as scratch:
         files = Path(scratch, "files")
         _run("debootstrap", "--variant=minbase", _RELEASE, str(files))
+        shutil.copytree(sys.base_prefix, files / sys.base_prefix.lstrip("/"), symlinks=True, dirs_exist_ok=True)
+        if not (python := files / "usr/local/bin/python3").is_symlink():
+            python.symlink_to(Path(sys.base_prefix, "bin/python3"))
         (files / "etc/pip.conf").write_text(f"[global]\ncert = {_AUTHORITIES}\n")
         name = _buildah("from", "scratch")
         _buildah("add", name, str(files), "/")

@@ -1,8 +1,8 @@
 """Configures aioquic for connections between nodes, on which both sides present a certificate.
 
-aioquic has no public interface for requesting a client certificate, for the length of its send queue, or for the reason
-why a connection is closing. This module is the only one that uses its private names. pyproject.toml therefore bounds
-its version, and cluster.transport.quic.self_test checks at each start that they still work.
+aioquic has no public interface for the length of its send queue, or for the size of a handshake. This module is the
+only one that uses its private names. pyproject.toml therefore bounds its version, and cluster.transport.quic.self_test
+checks at each start that they still work.
 """
 
 import logging
@@ -46,7 +46,8 @@ class MutualTlsConnection(QuicConnection):
             max_data=_WINDOW_BYTES,
             max_stream_data=_WINDOW_BYTES,
             max_datagram_size=datagram_bytes,
-            verify_mode=ssl.CERT_NONE,
+            verify_mode=ssl.CERT_OPTIONAL,  # a server asks for a certificate; see `next_event`
+            certificate_verifier=lambda _chain, _name: None,
             certificate=x509.load_pem_x509_certificate(credentials.certificate),
             private_key=serialization.load_pem_private_key(credentials.key, None),
         )
@@ -68,21 +69,10 @@ class MutualTlsConnection(QuicConnection):
 
     @property
     def end_reason(self) -> str | None:
-        """The reason why the connection is closed or closing, or None if it is open.
-
-        aioquic's own event arrives only after three probe timeouts (RFC 9000, section 10.2).
-        """
-        if not self.is_closing():
-            return None
-        return "" if self._close_event is None else self._close_event.reason_phrase
+        """The reason why the connection is closed or closing, or None if it is open."""
+        return None if self.closing_event is None else self.closing_event.reason_phrase
 
     @property
     def buffered(self) -> int:
         """The number of stream bytes that the peer has not acknowledged."""
         return sum(len(stream.sender._buffer) for stream in self._streams.values())  # noqa: SLF001
-
-    def _initialize(self, peer_cid: bytes) -> None:
-        """Extends the setup of the TLS state in aioquic, so that a server asks for the client's certificate."""
-        super()._initialize(peer_cid)
-        if not self.configuration.is_client:
-            self.tls._request_client_certificate = True  # noqa: SLF001

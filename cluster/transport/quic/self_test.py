@@ -1,7 +1,6 @@
 """Checks with handshakes in memory that the installed aioquic authenticates peers.
 
-A server requests the client's certificate through a private attribute, which a release may drop without any error. And
-a certificate is public, so it identifies a node only if aioquic verifies the signature of the handshake (RFC 8446,
+A certificate is public, so it identifies a node only if aioquic verifies the signature of the handshake (RFC 8446,
 section 4.4.3).
 """
 

@@ -3,7 +3,6 @@
 import pytest
 from aioquic import tls
 from aioquic.buffer import encode_uint_var
-from aioquic.quic.connection import QuicConnection
 from aioquic.quic.crypto import CryptoPair
 from cryptography.hazmat.primitives.asymmetric import ec
 
@@ -15,7 +14,14 @@ from tests.support.transport.calls import ask, in_time, serving
 from tests.support.transport.intruders import intrude
 from tests.support.transport.networks import ONE, TWO, Cluster, issue
 
-NO_REQUEST = (MutualTlsConnection, "_initialize", QuicConnection._initialize)
+
+class AskingForNoCertificate(tls.Context):
+    def __init__(self, **options):
+        super().__init__(**options)
+        self._request_client_certificate = False
+
+
+NO_REQUEST = (tls, "Context", AskingForNoCertificate)
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,6 @@ FROZEN = ROOT / "tests/upgrade/frozen"
 
 def unpack_frozen(name, root):
     with tarfile.open(FROZEN / f"{name}.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(root)
 
 
