@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import cast
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -28,7 +28,6 @@ from cluster.admin.api.base import API_PREFIX, AdminError, AdminRequest
 from cluster.base.private_socket import connect_privately
 from cluster.state.directory import SOCKET
 
-_R = TypeVar("_R")
 _SECONDS = 90.0
 _EXIT_STATUSES = {
     400: exits.CONFIG,
@@ -39,7 +38,7 @@ _EXIT_STATUSES = {
 }
 
 
-def call_node(state: Path | None, request: AdminRequest[_R], *, if_silent: str = "") -> _R:
+def call_node[R](state: Path | None, request: AdminRequest[R], *, if_silent: str = "") -> R:
     """Executes a request for a command. Ends the command if the node refuses it or does not answer.
 
     `if_silent` replaces the message for a node that does not answer.
@@ -80,7 +79,7 @@ def require_state(state: Path | None, reason: str) -> Path:
     return state
 
 
-def send_request(state: Path | None, request: AdminRequest[_R]) -> _R:
+def send_request[R](state: Path | None, request: AdminRequest[R]) -> R:
     """Executes a request, and waits up to 90 seconds for its response.
 
     Raises:
@@ -108,7 +107,7 @@ def send_request(state: Path | None, request: AdminRequest[_R]) -> _R:
             content = json.loads(response.read())
         if response.status != 200:
             raise AdminError(response.status, content["error"])
-        return cast("_R", msgspec.convert(content, request.response_type()))
+        return cast("R", msgspec.convert(content, request.response_type()))
     except (ValueError, KeyError, TypeError, msgspec.ValidationError) as error:
         raise OSError(f"the response is incomplete, or from another version: {error}") from error
 

@@ -191,7 +191,7 @@ def _names_directories(source: str) -> bool:
     return "/" in source or "{" in source or Path(first_name).is_dir()
 
 
-def _open_volume(patterns: str) -> "Volume":
+def _open_volume(patterns: str) -> Volume:
     """Opens directories, which are separated by commas. Ends the command if they are not a usable volume."""
     from cli.minio.volume_reader.opening import open_volume  # noqa: PLC0415
 
@@ -203,7 +203,7 @@ def _open_volume(patterns: str) -> "Volume":
 
 def _open_server_source(
     source: str, target_url: str, access_key: str, secret_file: Path | None, trust: Sequence[Path]
-) -> "MigrationSource":
+) -> MigrationSource:
     """Ends the command if the source is the target, or if its key is missing."""
     from cli.migrate.run import open_server  # noqa: PLC0415
     from cli.migrate.server import ServerSource  # noqa: PLC0415

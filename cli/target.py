@@ -9,7 +9,7 @@ import os
 import shlex
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 from click.core import ParameterSource
@@ -24,7 +24,6 @@ from cluster.base.errors import ConfigError
 if TYPE_CHECKING:
     from cli.profiles import Endpoint
 
-_F = TypeVar("_F", bound=Callable[..., Any])
 
 _FLAGS = "storectl.remote"  # the key of the remote options in the context's `meta`
 _FOUND = "storectl.found"  # the key of a state directory that the user has not named
@@ -40,7 +39,7 @@ _SIGNS_OF_A_TARGET = (
 _VARIABLES = {name: f"STORECTL_{name.upper()}" for name in ("endpoint", "profile", "ca_file")}
 
 
-def remote_options(*, hidden: bool) -> Callable[[_F], _F]:
+def remote_options[F: Callable[..., Any]](*, hidden: bool) -> Callable[[F], F]:
     """Returns a decorator that adds --endpoint, --profile and --ca-file. The command does not get their values."""
     options = (
         ("--ca-file", "FILE", "The certificate authorities to trust for the endpoint, in PEM"),
@@ -48,7 +47,7 @@ def remote_options(*, hidden: bool) -> Callable[[_F], _F]:
         ("--endpoint", "URL", "The admin listener of any node of the cluster"),
     )
 
-    def decorate(command: _F) -> _F:
+    def decorate(command: F) -> F:
         for flag, metavar, text in options:
             command = click.option(
                 flag,
@@ -166,7 +165,7 @@ def is_remote() -> bool:
     return click.get_current_context().params.get("state") is None
 
 
-def find_endpoint() -> "Endpoint":
+def find_endpoint() -> Endpoint:
     """Returns the remote node of the running command. Ends the command if none is named, or it cannot be used."""
     from cli import profiles  # noqa: PLC0415 - local commands need not wait for it
 

@@ -75,7 +75,7 @@ class Extension:
     contributions: Sequence[object] = ()
     key_server: KeyServer | None = None
     admin_operations: Sequence[AdminOperation[Any]] = ()
-    routes: Callable[[AdminSite], Sequence["BaseRoute"]] | None = None
+    routes: Callable[[AdminSite], Sequence[BaseRoute]] | None = None
     listener: Callable[[ListenerSite], Awaitable[None]] | None = None
     consumers: Mapping[type, Callable[[Any], None]] = attrs.field(factory=dict)
     queries: Mapping[type[ProcessQuery[Any]], Callable[[Coordinator, Any], Any]] = attrs.field(

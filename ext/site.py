@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from random import Random
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 import attrs
 import trio
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-_R = TypeVar("_R")
 
 # The admin actions that belong to no operation.
 ROUTE_ACTIONS = (ACT_AS_ACCOUNT, USE_REMOTE)
@@ -129,7 +128,7 @@ class AdminSite(Protocol):
         """Publishes an event."""
         ...
 
-    async def authenticate(self, request: "Request", *, without_quorum: bool = False) -> WebCaller:
+    async def authenticate(self, request: Request, *, without_quorum: bool = False) -> WebCaller:
         """Returns who has sent a request. It may be called again, for example at the end of a long body.
 
         With `without_quorum`, a node that has lost its quorum accepts a credential that it can verify by itself. Such
@@ -141,7 +140,7 @@ class AdminSite(Protocol):
         """
         ...
 
-    def set_session_cookie(self, response: "Response", request: "Request", bearer: str) -> None:
+    def set_session_cookie(self, response: Response, request: Request, bearer: str) -> None:
         """Signs a browser in with a session that the route has issued, given as its `NodeCredential.bearer`."""
         ...
 
@@ -149,7 +148,7 @@ class AdminSite(Protocol):
 class AdminExecutor(Protocol):
     """Executes an admin operation in the storage process. It does not check permissions, and raises AdminError."""
 
-    def __call__(self, request: AdminRequest[_R], caller: AdminCaller, /) -> Awaitable[_R]:
+    def __call__[R](self, request: AdminRequest[R], caller: AdminCaller, /) -> Awaitable[R]:
         """Returns the response."""
         ...
 

@@ -110,7 +110,7 @@ class DelegatedS3:
         default = self.context.default_cors
         return [] if default is None else getattr(default, "origins", None)
 
-    def with_refusal(self, refusal: Callable[[], str]) -> "DelegatedS3":
+    def with_refusal(self, refusal: Callable[[], str]) -> DelegatedS3:
         """Returns the same API, which answers 503 whenever `refusal` returns a reason."""
         return DelegatedS3(self._service, self.context, refusal)
 

@@ -6,7 +6,7 @@ and condition keys for Amazon S3" (Service Authorization Reference).
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import attrs
 
@@ -62,11 +62,10 @@ from s3.request import Context, Need, Parsed, S3Request
 SERVICE = ResourceType.SERVICE
 BUCKET = ResourceType.BUCKET
 OBJECT = ResourceType.OBJECT
-_ParsedT = TypeVar("_ParsedT", bound=Parsed)
 
 
 @attrs.frozen
-class S3Operation(Generic[_ParsedT]):
+class S3Operation[ParsedT: Parsed]:
     """One operation of the S3 API.
 
     Attributes:
@@ -97,7 +96,7 @@ class S3Operation(Generic[_ParsedT]):
     action: str = attrs.field(kw_only=True)
     version_action: str = attrs.field(default="", kw_only=True)
     admits: Sequence[str] = attrs.field(default=(), kw_only=True)
-    parse: Callable[[Context, S3Request], Awaitable[_ParsedT]] | None = attrs.field(
+    parse: Callable[[Context, S3Request], Awaitable[ParsedT]] | None = attrs.field(
         default=None, kw_only=True
     )
     accepts: frozenset[str] = attrs.field(default=BODY_CHECKSUMS, kw_only=True)

@@ -11,7 +11,6 @@ import ssl
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from datetime import UTC, datetime
-from typing import TypeVar
 from urllib.parse import quote, urlsplit
 
 import attrs
@@ -37,7 +36,6 @@ _MAX_DOCUMENT_BYTES = 16 << 20
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _NO_VALUES: Mapping[str, str] = {}
 _DELAYS_SECONDS = (0.25, 0.5, 1, 2, 4, 8, 15, 30)  # together enough for a server to restart
-_T = TypeVar("_T")
 
 
 class RemoteError(Exception):
@@ -330,7 +328,7 @@ class RemoteObject:
         stored, _ = await self.server.call(self.request("DELETE", {}, headers))
         return stored.get("x-amz-version-id", "")
 
-    async def begin_upload(self, headers: Mapping[str, str] = _NO_VALUES) -> "RemoteUpload":
+    async def begin_upload(self, headers: Mapping[str, str] = _NO_VALUES) -> RemoteUpload:
         """Creates a multipart upload."""
         created = await self.server.document(self.request("POST", {"uploads": ""}, headers))
         if upload_id := created.get("UploadId"):
@@ -402,7 +400,7 @@ class RemoteUpload:
                 raise
 
 
-async def with_retries(step: Callable[[], Awaitable[_T]], retries: int | None = None) -> _T:
+async def with_retries[T](step: Callable[[], Awaitable[T]], retries: int | None = None) -> T:
     """Returns the result of `step`, which is repeated while its RemoteError is transient, by default for a minute.
 
     Calls may be nested. The outer ones do not repeat what an inner one has given up on.
@@ -437,7 +435,7 @@ class _Body:
     _server: str
     _pieces: AsyncIterator[bytes]
 
-    def __aiter__(self) -> "_Body":
+    def __aiter__(self) -> _Body:
         return self
 
     async def __anext__(self) -> bytes:

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Collection, Hashable, Mapping, Sequence
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import attrs
 import msgspec
@@ -23,7 +23,6 @@ from s3.protocol.router import QueryString, Route
 from s3.shares import DocumentMemory, Shares
 from s3.signatures.sigv4 import Verified
 
-_T = TypeVar("_T")
 _SILENCE_SECONDS = 2.0
 _SILENCE_FOR_VERSION_ID = 20.0  # seconds; the shortest default read timeout of AWS's SDKs is 30
 _LONG_BYTES = 4 * 1024  # a thousand elements, which take a few milliseconds to parse
@@ -44,7 +43,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     parent_key: str = ""  # for a session, the access key or the user whose rate limit it shares
     has_signed_in: bool = False  # with the user's password
     role: str = ""  # of a session that has assumed one; `user` is then "role:NAME:SESSION"
-    actor: "Identity | None" = None  # the caller of another account who acts as this root user
+    actor: Identity | None = None  # the caller of another account who acts as this root user
 
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "owner_id", self.owner_id or self.owner)
@@ -92,7 +91,7 @@ class Credentials(Protocol):
 class Offload(Protocol):
     """A function that runs CPU-bound work in a thread. It raises the work's exception, or OverloadedError."""
 
-    def __call__(self, work: Callable[[], _T], /) -> Awaitable[_T]:
+    def __call__[T](self, work: Callable[[], T], /) -> Awaitable[T]:
         """Returns what `work` returns."""
         ...
 
@@ -123,7 +122,7 @@ class KeySource(Protocol):
 class FindRegistered(Protocol):
     """A function that looks up what administrators have registered, such as remotes. It raises UnavailableError."""
 
-    def __call__(self, kind: str, settings: type[_T], /) -> Awaitable[Mapping[str, _T]]:
+    def __call__[T](self, kind: str, settings: type[T], /) -> Awaitable[Mapping[str, T]]:
         """Returns the settings of all entries of a kind by their names, without their secrets."""
         ...
 
@@ -149,7 +148,7 @@ async def _name_as_id(account: str, user: str) -> str | None:
     return (user or account) if account == DEFAULT_ACCOUNT else None
 
 
-async def _nothing_registered(_kind: str, _type: type[_T]) -> Mapping[str, _T]:
+async def _nothing_registered[T](_kind: str, _type: type[T]) -> Mapping[str, T]:
     return {}
 
 
@@ -221,7 +220,7 @@ class Context:
             raise S3Error("ServiceUnavailable", message, reason=verdict.doubt)
         return latest_ms / 1000
 
-    def contributed(self, kind: type[_T]) -> list[_T]:
+    def contributed[T](self, kind: type[T]) -> list[T]:
         """Returns the contributions that are of this class."""
         return [
             contribution for contribution in self.contributions if isinstance(contribution, kind)
@@ -250,11 +249,11 @@ class Need(msgspec.Struct, frozen=True):
     arguments: Mapping[str, str] | None = {}
     is_for_discarded_acl: bool = False
 
-    def given(self, arguments: Mapping[str, str]) -> "Need":
+    def given(self, arguments: Mapping[str, str]) -> Need:
         """Returns the same permission for a request with these arguments."""
         return msgspec.structs.replace(self, arguments=arguments)
 
-    def reading(self, what: str = "") -> "Need":
+    def reading(self, what: str = "") -> Need:
         """Returns the permission to read the same version, or a sub-resource of it such as "Tagging"."""
         action = "s3:GetObject" if self.version_id is None else "s3:GetObjectVersion"
         return Need(action + what, self.bucket, self.key, self.version_id, existing=True)
@@ -385,14 +384,14 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-async def parse_large_body(context: Context, parse: Callable[[bytes], _T], body: bytes) -> _T:
+async def parse_large_body[T](context: Context, parse: Callable[[bytes], T], body: bytes) -> T:
     """Like `parse_fairly`, but also accepts the documents that the dialect can repair."""
     if context.dialect is not None:
         parse = partial(_parse_in_dialect, context.dialect, parse)
     return await parse_fairly(context, parse, body)
 
 
-async def parse_fairly(context: Context, parse: Callable[[bytes], _T], body: bytes) -> _T:
+async def parse_fairly[T](context: Context, parse: Callable[[bytes], T], body: bytes) -> T:
     """Parses a request body. A large one is parsed in a thread, so that other requests can continue.
 
     Raises the errors of `parse`, or OverloadedError if the thread does not become free in time.
@@ -403,7 +402,7 @@ async def parse_fairly(context: Context, parse: Callable[[bytes], _T], body: byt
         return await context.offload(partial(parse, body))
 
 
-def _parse_in_dialect(dialect: S3Dialect, parse: Callable[[bytes], _T], body: bytes) -> _T:
+def _parse_in_dialect[T](dialect: S3Dialect, parse: Callable[[bytes], T], body: bytes) -> T:
     try:
         return parse(body)
     except S3Error:

@@ -42,7 +42,7 @@ class TemporaryStore:
     endpoint: str
     access_key: str
     secret_key: str = field(repr=False)
-    process: "subprocess.Popen[bytes]" = field(repr=False)
+    process: subprocess.Popen[bytes] = field(repr=False)
     state: Path
     log: Path
     admin_url: str | None
@@ -126,7 +126,7 @@ def _environment() -> dict[str, str]:
     return kept | {"STORECTL_DRIVE_MIN_FREE_MIB": "0", "STORECTL_DRIVE_MIN_FREE_RATIO": "0"}
 
 
-def _wait_until_it_serves(process: "subprocess.Popen[bytes]", directory: Path) -> TemporaryStore:
+def _wait_until_it_serves(process: subprocess.Popen[bytes], directory: Path) -> TemporaryStore:
     state = directory / "storectl-state"
     log = directory / "log"
     deadline = time.monotonic() + _START_SECONDS

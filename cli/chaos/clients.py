@@ -68,7 +68,7 @@ class ClientConnection:
             answer = self._connection.getresponse()
             received = {name.lower(): value for name, value in answer.getheaders()}
             reply = HttpReply(answer.status, answer.read(), received)
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self._connection.close()
             raise
         if "transfer-encoding" in received:
@@ -97,7 +97,7 @@ class ClientStats:
         self.longest_seconds = 0.0
         self.failed_first = 0
 
-    def copy(self) -> "ClientStats":
+    def copy(self) -> ClientStats:
         """Returns a snapshot of the counters."""
         return ClientStats(
             self.operations.copy(), self.errors.copy(), self.longest_seconds, self.failed_first

@@ -121,7 +121,7 @@ class ChaosCluster:
             try:
                 if condition(self.status()):
                     return time.monotonic()
-            except (OSError, AdminError):
+            except OSError, AdminError:
                 pass  # a node is down or starting
             time.sleep(0.25)
         return None

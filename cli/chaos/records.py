@@ -2,11 +2,10 @@
 
 from collections.abc import Collection, Mapping
 from hashlib import sha256
-from typing import TypeAlias
 
 import attrs
 
-Content: TypeAlias = tuple[int, int] | None  # number and size of a write, or None for no object
+type Content = tuple[int, int] | None  # number and size of a write, or None for no object
 
 
 def body_of(key: str, content: tuple[int, int]) -> bytes:

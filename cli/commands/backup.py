@@ -66,7 +66,7 @@ def prepare_backup(
 
     directory = _state_directory(state)
 
-    def collect() -> "Backup":
+    def collect() -> Backup:
         held = []
         if directory.has_key_server:
             silent = "a key server has the master key, so only a running node can be backed up"
@@ -208,7 +208,7 @@ def _print_replaced_keys(done: dict[str, Any]) -> None:
 BACKUP_COMMANDS = (backup, restore, new_authority, replace_key)
 
 
-def read_backup(file: Path, passphrase_file: Path | None) -> "Backup":
+def read_backup(file: Path, passphrase_file: Path | None) -> Backup:
     """Reads and decrypts a backup, and asks for the passphrase if necessary. Raises ConfigError."""
     from cluster.state.backup import decrypt_backup  # noqa: PLC0415 - slow to load
 

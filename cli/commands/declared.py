@@ -100,7 +100,7 @@ def export_command(state: Path | None) -> None:
     sys.stdout.write(_EXPORT_HEADER + format_yaml(declaration))
 
 
-def _print_steps(steps: Sequence["PlanStep"]) -> None:
+def _print_steps(steps: Sequence[PlanStep]) -> None:
     """Prints consecutive steps on one subject under one heading, which has the verb of the first."""
     for subject, group in groupby(steps, key=lambda step: step.subject):
         of_subject = list(group)

@@ -131,8 +131,8 @@ def _find_directories(patterns: tuple[str, ...], state: StateDirectory) -> list[
 
 
 def _choose_identity(
-    node: "CopiedNode", given: Path | None, to_write: Path | None, confirmation: str
-) -> "ForkIdentity":
+    node: CopiedNode, given: Path | None, to_write: Path | None, confirmation: str
+) -> ForkIdentity:
     """Returns the identity from a file, or that of an earlier run of this command, or a new one."""
     from cli.serve.runtime import system_ms  # noqa: PLC0415 - slow to load
     from cluster.state.fork_identity import make_fork_identity, read_fork_identity  # noqa: PLC0415 - slow to load
@@ -165,7 +165,7 @@ def _choose_identity(
     return make_fork_identity((*newest.ancestors, newest.cluster), system_ms())
 
 
-def _refuse_originals(node: "CopiedNode", identity: "ForkIdentity", *, same_paths: bool) -> None:
+def _refuse_originals(node: CopiedNode, identity: ForkIdentity, *, same_paths: bool) -> None:
     if same_paths:
         return
     if unmoved := node.find_unmoved(identity):
@@ -182,7 +182,7 @@ def _refuse_originals(node: "CopiedNode", identity: "ForkIdentity", *, same_path
         )
 
 
-def _confirm_fork(node: "CopiedNode", identity: "ForkIdentity", confirmation: str) -> None:
+def _confirm_fork(node: CopiedNode, identity: ForkIdentity, confirmation: str) -> None:
     parent = identity.parent.hex()[:_ID_DIGITS]
     paragraph(
         f"These directories will leave cluster {parent} for ever, so they must be copies of those of its node "
@@ -206,11 +206,11 @@ def _names(text: str, cluster: bytes) -> bool:
     return len(text) >= _ID_DIGITS and cluster.hex().startswith(text.lower())
 
 
-def _name(identity: "ForkIdentity") -> str:
+def _name(identity: ForkIdentity) -> str:
     return f"cluster {identity.cluster.hex()[:8]}, a fork of cluster {identity.parent.hex()[:8]},"
 
 
-def _print_next_steps(node: "CopiedNode", identity: "ForkIdentity", written: Path | None) -> None:
+def _print_next_steps(node: CopiedNode, identity: ForkIdentity, written: Path | None) -> None:
     paragraph(
         f"They now belong to {_name(identity)} in which replication, notifications and all changes on tiers are off."
     )

@@ -6,7 +6,7 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 
 import click
 from msgspec import UNSET
@@ -20,8 +20,6 @@ from cli.output.drives import print_node_retirement
 from cli.output.text import escaped, format_time
 from cli.output.topology import print_nodes
 from cluster.admin.api import nodes as api
-
-_V = TypeVar("_V", bound=api.StopVerdict)
 
 _MAINTENANCE_SECONDS = 60.0
 _RETRY_SECONDS = 1.0
@@ -263,7 +261,7 @@ def _choose_timeout(timeout: float | None, *, wait: bool, default: float) -> flo
     return math.inf if wait else default
 
 
-def _retry(attempt: Callable[[], _V], seconds: float) -> _V:
+def _retry[V: api.StopVerdict](attempt: Callable[[], V], seconds: float) -> V:
     """Repeats an attempt until it succeeds, can never succeed, or the time is up. Returns its last verdict."""
     deadline = time.monotonic() + seconds  # noqa: TID251 - a command has no event loop
     reason = ""

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 import click
 from click.core import ParameterSource
@@ -23,8 +23,6 @@ from cluster.base.errors import ConfigError
 from cluster.state import input_files
 from cluster.state.locations import is_url, parse_location
 from cluster.state.pem_files import read_pem, select_authorities
-
-_F = TypeVar("_F", bound=Callable[..., Any])
 
 _state_option = partial(
     click.option,
@@ -63,7 +61,7 @@ TRUST = click.option(
 _TIME_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 
-def STATE(command: _F) -> _F:  # noqa: N802 - it is used like the other options
+def STATE[F: Callable[..., Any]](command: F) -> F:  # noqa: N802 - it is used like the other options
     """Gives a command the parameter `state`, which is None if the command addresses a remote node.
 
     The options for that are accepted here, too, but only `storectl --help` lists them.
@@ -74,7 +72,7 @@ def STATE(command: _F) -> _F:  # noqa: N802 - it is used like the other options
     )
 
 
-def NAMED_STATE(command: _F) -> _F:  # noqa: N802 - it is used like the other options
+def NAMED_STATE[F: Callable[..., Any]](command: F) -> F:  # noqa: N802 - it is used like the other options
     """Like STATE, for a command that must not fall back on the node that happens to be running."""
     return remote_options(hidden=True)(_state_option(callback=choose_state)(command))
 
@@ -151,7 +149,9 @@ def check_quota_options(size: int, objects: int | None, *, unlimited: bool) -> t
     return size, objects or 0
 
 
-def duration_option(name: str, text: str, default: str | None = None) -> Callable[[_F], _F]:
+def duration_option[F: Callable[..., Any]](
+    name: str, text: str, default: str | None = None
+) -> Callable[[F], F]:
     """Returns an option that takes a time such as 30m, and gives the command its seconds."""
     return click.option(
         name,

@@ -8,7 +8,7 @@ All functions raise ConfigError for a declaration that cannot be applied, and th
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import attrs
 from msgspec import UNSET, UnsetType
@@ -27,7 +27,6 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 
 _SUBJECT = "LDAP directory"
-_T = TypeVar("_T")
 
 
 def read_ldap(state: Path | None) -> DeclaredLdap | UnsetType:
@@ -177,8 +176,8 @@ class _NewUserPlan(DeclarationPlan):
         self.changes.append(PlanStep(verb, subject, details, run))
 
 
-def _by_normalized_dn(declared: Mapping[str, _T]) -> dict[str, _T]:
-    normalized: dict[str, _T] = {}
+def _by_normalized_dn[T](declared: Mapping[str, T]) -> dict[str, T]:
+    normalized: dict[str, T] = {}
     for dn, entry in declared.items():
         if normalize_dn(dn) in normalized:
             raise ConfigError(f"{_SUBJECT}: {dn} is declared twice")

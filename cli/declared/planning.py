@@ -7,7 +7,7 @@ block, and raise AdminError, S3Refusal or OSError if a request fails.
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -26,7 +26,6 @@ from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 
-_T = TypeVar("_T")
 # In an order in which everything exists before it is referred to.
 _PLANNERS: dict[str, Any] = {
     "encryption_keys": identities.plan_encryption_keys,
@@ -124,7 +123,7 @@ def _export_ldap(state: Path | None) -> DeclaredLdap | UnsetType:
     return msgspec.structs.replace(directory, users=_without_defaults(given(directory.users, {})))
 
 
-def _if_served(read: Callable[[Path | None], _T], state: Path | None) -> _T | UnsetType:
+def _if_served[T](read: Callable[[Path | None], T], state: Path | None) -> T | UnsetType:
     """Returns a section, or UNSET if the node is too old for it, or has disabled the extension that serves it."""
     try:
         return read(state)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import attrs
 from msgspec import UNSET, UnsetType
@@ -19,7 +19,6 @@ from cluster.admin.api.base import AdminRequest
 from cluster.admin.api.iam import CompareSecret
 from cluster.base.errors import ConfigError
 
-_T = TypeVar("_T")
 _DELETED_LAST = ("bucket ", "target ", "tier ", "remote ", "account ")
 Verb = Literal["create", "change", "delete"]
 
@@ -158,7 +157,7 @@ class DeclarationPlan:
             self.add("change", subject, enable, "- disabled")
 
 
-def given(value: _T | UnsetType, default: _T) -> _T:
+def given[T](value: T | UnsetType, default: T) -> T:
     """Returns a declared value, or `default` if the file omits it."""
     return default if value is UNSET else value
 

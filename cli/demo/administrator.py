@@ -23,6 +23,6 @@ def ensure_administrator(directory: Path, state: Path) -> str:
         send_request(state, AddUser(_USER, (_POLICY,)))
         send_request(state, SetPassword(_USER, password))
         write_private(path, f"{password}\n".encode())
-    except (AdminError, OSError):  # the name is taken, or the store has no quorum
+    except AdminError, OSError:  # the name is taken, or the store has no quorum
         return "sign in with the keys"
     return f"sign in as {_USER} with the password {password} (kept in {path})"

@@ -38,7 +38,7 @@ class LocalNode:
     settings: Mapping[str, str] = attrs.field(factory=dict)  # extra environment variables
     admin: str = ""  # the address of its admin listener, if it has one
     scheme: str = "http"  # "https" if its settings name a certificate
-    process: "subprocess.Popen[bytes] | None" = None
+    process: subprocess.Popen[bytes] | None = None
 
     @property
     def endpoint(self) -> str:
@@ -95,7 +95,7 @@ class LocalNode:
             with closing(make_connection(self.endpoint, 5)) as connection:
                 connection.request("GET", "/-/ready")
                 return connection.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
 
 

@@ -61,7 +61,7 @@ def make_demo_directory(path: Path) -> None:
         exits.fail(f"cannot create the directory {path.absolute()}: {error.strerror}", exits.CONFIG)
 
 
-def _wait_for_endpoint(node: "subprocess.Popen[bytes]", state: Path) -> str:
+def _wait_for_endpoint(node: subprocess.Popen[bytes], state: Path) -> str:
     """Returns the node's S3 endpoint once it listens, or an empty string if it exits or takes too long."""
     deadline = time.monotonic() + _START_SECONDS
     while not (endpoint := _find_endpoint(state, node.pid)):
@@ -78,7 +78,7 @@ def _find_endpoint(state: Path, pid: int) -> str:
     """
     try:
         published = json.loads((state / ENDPOINT_FILE).read_text())
-    except (FileNotFoundError, ValueError):  # a power cut may leave the file empty
+    except FileNotFoundError, ValueError:  # a power cut may leave the file empty
         return ""
     return str(published["s3"]) if published["pid"] == pid else ""
 
@@ -155,7 +155,7 @@ def _describe_store(state: Path) -> str:
     return "`storectl cluster status` shows its drives, its erasure code, and which failures it survives."
 
 
-def _wait_for_exit(node: "subprocess.Popen[bytes]") -> int:
+def _wait_for_exit(node: subprocess.Popen[bytes]) -> int:
     while True:
         try:
             return node.wait()

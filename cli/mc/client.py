@@ -8,7 +8,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import attrs
@@ -24,7 +24,6 @@ from cluster.state.pem_files import read_authorities
 from ext.minio.encryption import NONCE_BYTES, SALT_BYTES, decrypt_message, encrypt_message
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 
-_T = TypeVar("_T")
 _RETRIES = 4
 _POLL_SECONDS = 2.0
 
@@ -68,13 +67,13 @@ class McClient:
 
         return self.run(step)
 
-    def run(self, step: Callable[[], Awaitable[_T]]) -> _T:
+    def run[T](self, step: Callable[[], Awaitable[T]]) -> T:
         """Returns the result of an operation of `remote`, which is retried if the server has not accepted it.
 
         It waits for as long as the server says that it is not ready, as during an import.
         """
 
-        async def attempt() -> _T:
+        async def attempt() -> T:
             try:
                 async with aclosing(self.remote):
                     return await step()

@@ -48,7 +48,7 @@ class LocalLocation:
 
     text: str
 
-    def join(self, name: str) -> "LocalLocation":
+    def join(self, name: str) -> LocalLocation:
         """Returns a path below this one. The name may come from a server, and must not lead elsewhere."""
         if ".." in name.split("/") or "\0" in name:
             raise McError(f"{name!r} cannot be the name of a file below {self.text}")
@@ -134,7 +134,7 @@ class ServerLocation:
             parts["query"] = {setting: ""}
         return self.client.send(method, self.bucket, **parts)
 
-    def join(self, name: str) -> "ServerLocation":
+    def join(self, name: str) -> ServerLocation:
         """Returns a location below this one."""
         return ServerLocation(f"{self.text.removesuffix('/')}/{name}", self.client)
 

@@ -25,7 +25,7 @@ class Provenance(msgspec.Struct, frozen=True):
     settings: Mapping[str, str] = {}
 
     @classmethod
-    def parse(cls, text: str) -> "Provenance | None":
+    def parse(cls, text: str) -> Provenance | None:
         """Returns None if the text is no record."""
         fields = dict(parse_qsl(text))
         created = fields.pop(_CREATED, "")

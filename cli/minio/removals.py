@@ -39,7 +39,7 @@ def may_be_declared(state: Path, subject: str) -> bool:
     """Returns False only if the variables have never declared something, or if it has been removed since."""
     try:
         return subject in _read(state)
-    except (ConfigError, OSError):  # `plan_removals` reports it
+    except ConfigError, OSError:  # `plan_removals` reports it
         return True
 
 

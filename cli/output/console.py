@@ -10,13 +10,11 @@ import json
 import sys
 import time
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
 from cli.output.text import escaped, format_duration
-
-_T = TypeVar("_T")
 
 _STATE_COLOURS = {
     "green": ("active", "up"),
@@ -48,7 +46,7 @@ _POLL_SECONDS = 1.0
 _LINE_SECONDS = 30.0  # between two lines of progress in a pipe
 
 
-def show(content: _T, print_for_people: Callable[[_T], None], *, as_json: bool) -> None:
+def show[T](content: T, print_for_people: Callable[[T], None], *, as_json: bool) -> None:
     """Prints a response for people, or as JSON."""
     if as_json:
         print_json(content)
@@ -93,7 +91,7 @@ def table(names: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     if not sys.stdout.isatty():
         widths = [max(map(len, column)) for column in zip(names, *cells, strict=True)]
         for row in (names, *cells):
-            print("  ".join(map(str.ljust, row, widths)).rstrip())
+            print("  ".join(map(str.ljust, row, widths, strict=False)).rstrip())
         return
     from rich.console import Console
     from rich.table import Column, Table

@@ -111,7 +111,7 @@ def salvage_command(
     sys.exit(exits.OK if summary.is_complete else exits.FAILED)
 
 
-def _failures(summary: "Summary", target: Path) -> Iterator[dict[str, Any]]:
+def _failures(summary: Summary, target: Path) -> Iterator[dict[str, Any]]:
     if not summary.failed:
         return
     for entry in read_manifest(target):
@@ -119,7 +119,7 @@ def _failures(summary: "Summary", target: Path) -> Iterator[dict[str, Any]]:
             yield {name: entry[name] for name in ("bucket", "key", "version_id", "error")}
 
 
-def _print_json(summary: "Summary", target: Path) -> None:
+def _print_json(summary: Summary, target: Path) -> None:
     """Prints one JSON object. Its last member may be too long to hold in memory."""
     fields = {"complete": summary.is_complete, "manifest": str(target / MANIFEST_FILE)}
     print(json.dumps(fields | attrs.asdict(summary)).removesuffix("}"), end=', "failures": [')
@@ -128,7 +128,7 @@ def _print_json(summary: "Summary", target: Path) -> None:
     print("]}")
 
 
-def _print_text(summary: "Summary", target: Path) -> None:
+def _print_text(summary: Summary, target: Path) -> None:
     for failure in _failures(summary, target):
         version = "" if failure["version_id"] == "null" else f" (version {failure['version_id']})"
         name = f"{failure['bucket']}/{failure['key']}{version}"

@@ -30,21 +30,21 @@ Planner = Callable[[Path], Sequence["PlanStep"]]
 class VolumeImport(Protocol):
     """The import of the volumes on which a node is started. See cli.minio.volume_import."""
 
-    def connect(self, core: "Coordinator") -> None:
+    def connect(self, core: Coordinator) -> None:
         """Lets the store of this process reach the volumes. It must precede any use of that store."""
         ...
 
-    def hold(self, service: "Handler", domains: Sequence[str], is_open: "trio.Event") -> "Handler":
+    def hold(self, service: Handler, domains: Sequence[str], is_open: trio.Event) -> Handler:
         """Returns the handler of the S3 port until `is_open` is set."""
         ...
 
     async def run(
         self,
-        service: "AdminService",
-        s3: "DelegatedS3",
+        service: AdminService,
+        s3: DelegatedS3,
         config: Config,
         *,
-        task_status: "trio.TaskStatus[None]",
+        task_status: trio.TaskStatus[None],
     ) -> None:
         """Reports that it has started once the node may serve clients. An error that it raises ends the node."""
         ...
@@ -72,7 +72,7 @@ class Launch:
 
     directories: Sequence[Path] = ()
     adjust: Callable[[Config], Config] = lambda config: config
-    extensions: Mapping[str, "Extension"] = attrs.field(factory=dict)
+    extensions: Mapping[str, Extension] = attrs.field(factory=dict)
     planners: Mapping[str, Planner] = attrs.field(factory=dict)
     volume_import: VolumeImport | None = None
     last_use_ms: int = 0

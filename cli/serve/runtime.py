@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -20,7 +19,6 @@ from cluster.base.errors import OverloadedError
 from cluster.base.runtime import lacks_thread_or_memory
 from cluster.base.thread_pool import ThreadPool
 
-_T = TypeVar("_T")
 _THREADS = 8  # mostly for CPU-bound work; drives have their own threads
 _CALLS_SHOWN = 6
 _RANDOM_BYTES = 4096
@@ -177,7 +175,7 @@ class SystemRuntime:
         """See Runtime. Unlike the monotonic clock, CLOCK_BOOTTIME counts the time in which the machine is suspended."""
         return (self._boot_ns + time.clock_gettime_ns(time.CLOCK_BOOTTIME)) // 1_000_000
 
-    async def offload(self, work: Callable[[], _T]) -> _T:
+    async def offload[T](self, work: Callable[[], T]) -> T:
         """See Runtime."""
         try:
             return await self._threads.run(work)

@@ -15,7 +15,7 @@ import trio
 from msgspec.structs import asdict, replace
 
 from cluster.access.credentials import AccessKeyLookup
-from cluster.access.records import AccessKey, R, Record, document_name
+from cluster.access.records import AccessKey, Record, document_name
 from cluster.access.registers import read_record, remove_record, write_record
 from cluster.base.clock import Ballot
 from cluster.base.errors import (
@@ -59,7 +59,7 @@ async def _notify_peer(peer: RemoteNode, names: Sequence[bytes]) -> None:
         await peer.invalidate_documents(names)
 
 
-def rewrap_record(record: R, vault: Vault, rng: Random) -> R:
+def rewrap_record[R: Record](record: R, vault: Vault, rng: Random) -> R:
     """Returns the record with all its secrets encrypted by the current master key, if a rotation is in progress.
 
     Every field of bytes is offered to `Vault.rewrap`, at any depth, so that no secret is forgotten. That leaves all
@@ -99,7 +99,7 @@ class RecordEditor:
     _credentials: AccessKeyLookup
     _notify: Notify
 
-    async def read(self, name: bytes, kind: type[R]) -> tuple[R, Ballot]:
+    async def read[R: Record](self, name: bytes, kind: type[R]) -> tuple[R, Ballot]:
         """Returns a record and its version ballot. Raises NotFoundError."""
         stored = await read_record(self.registers, name, kind)
         if stored is None:
@@ -114,7 +114,7 @@ class RecordEditor:
         except PreconditionError:
             raise ExistsError(otherwise) from None
 
-    async def change(self, name: bytes, kind: type[R], change: Callable[[R], R]) -> None:
+    async def change[R: Record](self, name: bytes, kind: type[R], change: Callable[[R], R]) -> None:
         """Replaces a record by the result of `change`, which may be called again. Raises NotFoundError."""
         for _ in range(_MAX_TRIES):
             record, version_ballot = await self.read(name, kind)
@@ -124,7 +124,9 @@ class RecordEditor:
                 continue  # another request has changed the record
         raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
 
-    async def put(self, name: bytes, kind: type[R], make: Callable[[R | None], R]) -> None:
+    async def put[R: Record](
+        self, name: bytes, kind: type[R], make: Callable[[R | None], R]
+    ) -> None:
         """Like `change`, but `make` gets None if the record does not exist. An equal record is not written."""
         for _ in range(_MAX_TRIES):
             old, version_ballot = await read_record(self.registers, name, kind) or (None, None)
@@ -135,7 +137,7 @@ class RecordEditor:
                 return
         raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
 
-    async def remove(self, name: bytes, kind: type[R], *, notify: bool = True) -> R:
+    async def remove[R: Record](self, name: bytes, kind: type[R], *, notify: bool = True) -> R:
         """Removes a record. Notifying the peers can be skipped if the record no longer has any effect."""
         for _ in range(_MAX_TRIES):
             record, version_ballot = await self.read(name, kind)

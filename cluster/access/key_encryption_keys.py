@@ -9,7 +9,6 @@ A rotation of the master key gives every key a new secret, because the holder of
 
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from typing import TypeAlias
 
 import msgspec
 import trio
@@ -58,7 +57,7 @@ class KeyEncryptionKey(msgspec.Struct, frozen=True, array_like=True):
     delete_ms: int | None = None  # when its waiting period ends; it is disabled meanwhile
 
 
-_Keys: TypeAlias = dict[str, KeyEncryptionKey]
+type _Keys = dict[str, KeyEncryptionKey]
 _decoder = msgspec.msgpack.Decoder(tuple[KeyEncryptionKey, ...])
 
 

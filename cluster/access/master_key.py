@@ -306,7 +306,7 @@ class MasterKeyKeeper:
                     return key
         return None
 
-    async def _search(self, record: RotationRecord) -> AsyncGenerator[tuple[bytes, bool], None]:
+    async def _search(self, record: RotationRecord) -> AsyncGenerator[tuple[bytes, bool]]:
         """Yields all keys within reach, the nearest first, and whether each is from its usual place."""
         for key in await self._runtime.offload(self._directory.list_keys):
             yield key, True

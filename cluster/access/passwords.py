@@ -105,7 +105,7 @@ class Passwords:
             self._pending -= 1
 
 
-def _hasher() -> "argon2.PasswordHasher":
+def _hasher() -> argon2.PasswordHasher:
     """Returns a hasher with the parameters of OWASP's Password Storage Cheat Sheet: 19 MiB, two passes."""
     import argon2  # noqa: PLC0415 - most processes never need it
 

@@ -5,7 +5,7 @@ import hashlib
 import hmac
 import re
 from collections.abc import Iterable
-from typing import Literal, TypeAlias, TypeVar, cast
+from typing import Literal, cast
 
 import msgspec
 
@@ -37,8 +37,6 @@ LDAP_LINKS = b"access/ldap-link/"
 _NAME = re.compile(r"[A-Za-z0-9._+=@-]{1,64}")
 _KEY_ID = re.compile(ACCESS_KEY_PATTERN)
 
-R = TypeVar("R", bound="Record")
-
 
 class RecordError(ClusterError):
     """A register's content is not a valid record."""
@@ -57,7 +55,7 @@ class Details(_Record, frozen=True):
 
 
 NO_DETAILS = Details()
-InlinePolicies: TypeAlias = tuple[tuple[str, str], ...]  # names with their documents, sorted
+type InlinePolicies = tuple[tuple[str, str], ...]  # names with their documents, sorted
 
 
 class Account(_Record, frozen=True, tag="account"):
@@ -321,7 +319,7 @@ def role_name(name: str) -> bytes:
     return ROLES + name.encode()
 
 
-def register_of(kind: type[R], name: str) -> bytes:
+def register_of[R: Record](kind: type[R], name: str) -> bytes:
     """Returns the register name of a record of this type."""
     return RECORD_PREFIXES[cast("type[Record]", kind)] + name.encode()
 
@@ -418,7 +416,7 @@ def encode_record(record: Record) -> bytes:
     return _MAGIC + bytes([_VERSION]) + msgspec.msgpack.encode(record)
 
 
-def decode_record(name: bytes, data: bytes, kind: type[R]) -> R:
+def decode_record[R: Record](name: bytes, data: bytes, kind: type[R]) -> R:
     """Decodes the content of the register `name`. Raises RecordError unless it is that register's valid record."""
     if data[: len(_MAGIC)] != _MAGIC:
         raise RecordError(f"{name.decode()} is not a record of users, keys or policies")

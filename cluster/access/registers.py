@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from cluster.access.records import R, Record, decode_record, document_name, encode_record
+from cluster.access.records import Record, decode_record, document_name, encode_record
 from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
 from cluster.base.supervision import run_for_each
@@ -15,7 +15,7 @@ _PAGE = 1000
 _READS_AT_ONCE = 32
 
 
-async def read_record(
+async def read_record[R: Record](
     registers: RegisterClient, name: bytes, kind: type[R]
 ) -> tuple[R, Ballot] | None:
     """Returns a record and its version ballot, or None if there is none. Raises QuorumError or RecordError."""
@@ -26,7 +26,7 @@ async def read_record(
     return decode_record(name, data, kind), version.version_ballot
 
 
-async def find_record(registers: RegisterClient, name: bytes, kind: type[R]) -> R | None:
+async def find_record[R: Record](registers: RegisterClient, name: bytes, kind: type[R]) -> R | None:
     """Like `read_record`, but returns only the record, for a caller that will not change it."""
     stored = await read_record(registers, name, kind)
     if stored is None:
@@ -78,7 +78,9 @@ async def list_names(
     return names
 
 
-async def list_records(registers: RegisterClient, prefix: bytes, kind: type[R]) -> Sequence[R]:
+async def list_records[R: Record](
+    registers: RegisterClient, prefix: bytes, kind: type[R]
+) -> Sequence[R]:
     """Returns all records whose register names start with `prefix`, in order. Raises QuorumError or RecordError."""
     names = await list_names(registers, prefix)
     records = dict[bytes, R]()

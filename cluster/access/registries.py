@@ -12,7 +12,7 @@ two seconds otherwise. Nothing is read until the first lookup.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any
 
 import attrs
 import msgspec
@@ -26,12 +26,11 @@ from cluster.base.errors import ConfigError, ExistsError, NotEmptyError, NotFoun
 from cluster.state.secrets import KeyPair
 
 MAX_REGISTRY_BYTES = 256 * 1024  # of all entries of one kind
-_S = TypeVar("_S")
-_Stored: TypeAlias = dict[str, StoredEntry]
+type _Stored = dict[str, StoredEntry]
 
 
 @attrs.frozen
-class EntryKind(Generic[_S]):
+class EntryKind[S]:
     """A kind of entry.
 
     Attributes:
@@ -40,11 +39,11 @@ class EntryKind(Generic[_S]):
     """
 
     name: str
-    settings: type[_S]
+    settings: type[S]
 
 
 @attrs.frozen
-class RegistryEntry(Generic[_S]):
+class RegistryEntry[S]:
     """An entry. It compares equal to an earlier result as long as it has not been changed.
 
     Attributes:
@@ -55,24 +54,24 @@ class RegistryEntry(Generic[_S]):
     """
 
     name: str
-    settings: _S
+    settings: S
     holders: tuple[str, ...]
     stored_secret: bytes = attrs.field(repr=False)
 
 
-class Registry(Generic[_S]):
+class Registry[S]:
     """The entries of one kind. Every coroutine raises UnavailableError if the system set has no quorum."""
 
-    def __init__(self, kind: EntryKind[_S], editor: RecordEditor, lookup: AccessKeyLookup) -> None:
+    def __init__(self, kind: EntryKind[S], editor: RecordEditor, lookup: AccessKeyLookup) -> None:
         self._kind = kind.name
         self._editor = editor
         self._lookup = lookup
         self._register = REGISTRIES + kind.name.encode()
         self._decoder = msgspec.msgpack.Decoder(kind.settings)
-        self._decoded: Mapping[str, RegistryEntry[_S]] = {}
+        self._decoded: Mapping[str, RegistryEntry[S]] = {}
         self._decoded_from: object = None  # the cached record
 
-    async def all(self) -> Mapping[str, RegistryEntry[_S]]:
+    async def all(self) -> Mapping[str, RegistryEntry[S]]:
         """Returns the cached entries, sorted by name. It is the same object for as long as none has changed."""
         known = await self._lookup.find_record(self._register)
         if known is not self._decoded_from:
@@ -80,19 +79,19 @@ class Registry(Generic[_S]):
             self._decoded_from = known
         return self._decoded
 
-    async def read(self) -> Mapping[str, RegistryEntry[_S]]:
+    async def read(self) -> Mapping[str, RegistryEntry[S]]:
         """Like `all`, but reads from a quorum."""
         record = await find_record(self._editor.registers, self._register, RegistryEntries)
         return self._decode(record)
 
-    async def find(self, name: str) -> RegistryEntry[_S]:
+    async def find(self, name: str) -> RegistryEntry[S]:
         """Returns a cached entry. Raises NotFoundError with the name of the kind."""
         entry = (await self.all()).get(name)
         if entry is None:
             raise NotFoundError(self._kind, name)
         return entry
 
-    def secret_of(self, entry: RegistryEntry[_S]) -> str:
+    def secret_of(self, entry: RegistryEntry[S]) -> str:
         """Decrypts the secret of an entry, or returns "" if it has none. Raises SealedError."""
         if not entry.stored_secret:
             return ""
@@ -104,7 +103,7 @@ class Registry(Generic[_S]):
             raise SealedError(f"{self._kind} {entry.name} holds the secret of something else")
         return pair.secret_key
 
-    async def put(self, name: str, settings: _S, secret: str = "", *, may_replace: bool) -> None:
+    async def put(self, name: str, settings: S, secret: str = "", *, may_replace: bool) -> None:
         """Adds or replaces an entry. A replaced entry keeps its holders, but not its secret.
 
         Raises:
@@ -137,7 +136,7 @@ class Registry(Generic[_S]):
 
         await self._change(drop)
 
-    async def update(self, name: str, change: Callable[[_S | None], _S | None]) -> None:
+    async def update(self, name: str, change: Callable[[S | None], S | None]) -> None:
         """Atomically replaces the settings of an entry, where None stands for no entry. It ignores holders.
 
         `change` may be called again after a conflict, and may raise an error to leave the entry as it is.
@@ -174,7 +173,7 @@ class Registry(Generic[_S]):
 
         await self._change(drop)
 
-    def _decode(self, record: object) -> Mapping[str, RegistryEntry[_S]]:
+    def _decode(self, record: object) -> Mapping[str, RegistryEntry[S]]:
         """Returns the entries of a record with their settings decoded, or none if the register is empty."""
         if not isinstance(record, RegistryEntries):
             return {}
@@ -209,13 +208,13 @@ class Registries:
         self._lookup = lookup
         self._opened: dict[EntryKind[Any], Registry[Any]] = {}
 
-    def of(self, kind: EntryKind[_S]) -> Registry[_S]:
+    def of[S](self, kind: EntryKind[S]) -> Registry[S]:
         """Returns the registry of a kind, without reading it."""
         if kind not in self._opened:
             self._opened[kind] = Registry(kind, self._editor, self._lookup)
         return self._opened[kind]
 
-    async def find_settings(self, kind: str, settings: type[_S], /) -> Mapping[str, _S]:
+    async def find_settings[S](self, kind: str, settings: type[S], /) -> Mapping[str, S]:
         """Returns the cached settings of all entries of a kind. S3 operations get it as Context.find_registered."""
         entries = await self.of(EntryKind(kind, settings)).all()
         return {name: entry.settings for name, entry in entries.items()}

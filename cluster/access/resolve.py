@@ -60,7 +60,7 @@ class Holder:
     key_policy: str = ""  # the document that narrows the access key
     expires_ms: int | None = None  # of the access key
     ldap: LdapPerson | None = None  # the person for whom the user stands
-    assumed: "tuple[Role, Holder] | None" = None  # the role, and the caller who has assumed it
+    assumed: tuple[Role, Holder] | None = None  # the role, and the caller who has assumed it
 
 
 class Resolved(msgspec.Struct, frozen=True):

@@ -92,7 +92,7 @@ class RootHistory:
             return [bytes.fromhex(line) for line in lines]
         except FileNotFoundError:
             return []
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return [_GAP]
 
     def _may_hide_rotations(self, pair: KeyPair) -> bool:

@@ -5,7 +5,7 @@ itself to `ready`. A step ends only when all members are ready, so no two of the
 """
 
 from collections.abc import Collection
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -22,7 +22,7 @@ ROTATION_DOCUMENT = b"rotation"
 # rewrap:   one member encrypts again what the old master key has encrypted.
 # confirm:  the operator decides when the sessions of the old master key end.
 # drop:     the members forget the old secrets.
-Step: TypeAlias = Literal["prepare", "activate", "rewrap", "confirm", "drop"]
+type Step = Literal["prepare", "activate", "rewrap", "confirm", "drop"]
 
 
 class Rotation(msgspec.Struct, frozen=True, array_like=True):
@@ -55,7 +55,7 @@ class Rotation(msgspec.Struct, frozen=True, array_like=True):
         needs_operator = self.step == "confirm" and not self.is_confirmed
         return self.has_backup and not needs_operator and not self.waits_for(members)
 
-    def with_report(self, node: NodeId, problem: str, *, has_backup: bool) -> "Rotation":
+    def with_report(self, node: NodeId, problem: str, *, has_backup: bool) -> Rotation:
         """Returns the rotation after a member has done this step, or has failed to for the reason `problem`."""
         ready = set(self.ready) - {node}
         problems = dict(self.problems)
@@ -117,7 +117,7 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
         counts = {"master-key": self.key_revocations, "authority": self.authority_revocations}
         return [name for name, count in counts.items() if count < revocations]
 
-    def advanced(self, now_ms: int) -> "RotationRecord":
+    def advanced(self, now_ms: int) -> RotationRecord:
         """Returns the record at the next step."""
         assert self.rotation is not None
         fresh = replace(self.rotation, ready=(), problems=())
@@ -134,7 +134,7 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
             case "drop":
                 return self._ended(fresh)
 
-    def _ended(self, rotation: Rotation) -> "RotationRecord":
+    def _ended(self, rotation: Rotation) -> RotationRecord:
         """Returns the record after the last step. It notes which revocations the new secrets have made up for."""
         record = replace(self, rotation=None)
         if rotation.new_key:
@@ -143,7 +143,7 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
             record = replace(record, authority_revocations=rotation.revocations)
         return record
 
-    def _activated(self, rotation: Rotation, now_ms: int) -> "RotationRecord":
+    def _activated(self, rotation: Rotation, now_ms: int) -> RotationRecord:
         """Returns the record in which the new secrets of `rotation` are in force, and the old master key is retired."""
         record = self
         if rotation.new_key:
@@ -152,7 +152,7 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
             record = replace(record, authority=rotation.new_authority, authority_rotated_ms=now_ms)
         return replace(record, rotation=rotation)
 
-    def cancelled(self) -> "RotationRecord":
+    def cancelled(self) -> RotationRecord:
         """Returns the record without its rotation, whose new secrets have not been used."""
         assert self.rotation is not None
         assert self.rotation.step == "prepare"
@@ -160,7 +160,7 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
         record = self._with_retired_key(new_key) if new_key else self
         return replace(record, rotation=None)
 
-    def _with_retired_key(self, key_id: bytes) -> "RotationRecord":
+    def _with_retired_key(self, key_id: bytes) -> RotationRecord:
         """Returns the record with a master key listed as retired, and without its wrapped form."""
         return replace(
             self,

@@ -8,7 +8,7 @@ import base64
 import binascii
 import hmac
 from random import Random
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -19,9 +19,9 @@ _VERSION = b"\x01"
 _SALT_BYTES = 16
 _NONCE = bytes(12)  # each token has a key of its own, so their number is not limited
 
-Claims: TypeAlias = tuple[tuple[str, tuple[str, ...]], ...]
+type Claims = tuple[tuple[str, tuple[str, ...]], ...]
 # A sign-in lasts until it is signed out, and a token while it is listed. A derived session has no record of its own.
-SessionKind: TypeAlias = Literal["sign-in", "token", "derived"]
+type SessionKind = Literal["sign-in", "token", "derived"]
 
 
 class _Part(msgspec.Struct, frozen=True, array_like=True):
@@ -77,11 +77,11 @@ class RoleOrigin(_Part, frozen=True, tag="role"):
     role_id: bytes
     generation: bytes
     session_name: str
-    source: "Origin"
+    source: Origin
     assumption: Assumption | None = None
 
 
-Origin: TypeAlias = RootOrigin | KeyOrigin | UserOrigin | WebOrigin | RoleOrigin
+type Origin = RootOrigin | KeyOrigin | UserOrigin | WebOrigin | RoleOrigin
 
 
 class Session(_Part, frozen=True, kw_only=True):
@@ -149,7 +149,7 @@ def open_session(token: str, master_key: bytes) -> Session | None:
         salt = data[1 : 1 + _SALT_BYTES]
         sealed = data[1 + _SALT_BYTES :]
         session = _decoder.decode(_cipher(master_key, salt).decrypt(_NONCE, sealed, version))
-    except (binascii.Error, InvalidTag, msgspec.MsgspecError):
+    except binascii.Error, InvalidTag, msgspec.MsgspecError:
         return None
     # Base64 decoding is lenient, so several strings could otherwise stand for one token.
     return session if _text(data) == token else None

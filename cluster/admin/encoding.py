@@ -3,18 +3,18 @@
 import json
 import math
 from collections.abc import Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 
 from cluster.admin.api.base import AdminError, AdminRequest
 
-_Q = TypeVar("_Q", bound=AdminRequest[Any])
-
 MAX_REQUEST_BYTES = 128 * 1024  # enough for a policy document inside a JSON string
 
 
-def decode_http_request(kind: type[_Q], query: Sequence[tuple[str, str]], body: bytes) -> _Q:
+def decode_http_request[Q: AdminRequest[Any]](
+    kind: type[Q], query: Sequence[tuple[str, str]], body: bytes
+) -> Q:
     """Decodes a POST from its JSON body, and a GET from its query. Raises AdminError (400)."""
     if not kind.has_body():
         return _decode_query(kind, query)
@@ -23,10 +23,10 @@ def decode_http_request(kind: type[_Q], query: Sequence[tuple[str, str]], body: 
     return decode_admin_request(kind, body)
 
 
-def decode_admin_request(kind: type[_Q], body_untrusted: bytes) -> _Q:
+def decode_admin_request[Q: AdminRequest[Any]](kind: type[Q], body_untrusted: bytes) -> Q:
     """Decodes and validates a request in JSON. An empty body is an empty object. Raises AdminError (400)."""
     try:
-        return cast("_Q", msgspec.convert(_JSON.decode(body_untrusted or b"{}"), kind))
+        return cast("Q", msgspec.convert(_JSON.decode(body_untrusted or b"{}"), kind))
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise AdminError(400, f"the request is invalid: {error}") from error
 
@@ -36,7 +36,7 @@ def encode_admin_response(content: object) -> bytes:
     return json.dumps(msgspec.to_builtins(content)).encode() + b"\n"
 
 
-def _decode_query(kind: type[_Q], query: Sequence[tuple[str, str]]) -> _Q:
+def _decode_query[Q: AdminRequest[Any]](kind: type[Q], query: Sequence[tuple[str, str]]) -> Q:
     """Decodes a request from a query string, in which only a field whose default is `()` may be repeated."""
     repeatable = {field.name for field in msgspec.structs.fields(kind) if field.default == ()}
     fields: dict[str, Any] = {}
@@ -49,7 +49,7 @@ def _decode_query(kind: type[_Q], query: Sequence[tuple[str, str]]) -> _Q:
                 raise AdminError(400, f"the request is invalid: `{name}` is given more than once")
             else:
                 fields[name] = value
-        return cast("_Q", msgspec.convert(fields, kind, strict=False))
+        return cast("Q", msgspec.convert(fields, kind, strict=False))
     except (msgspec.ValidationError, UnicodeError) as error:
         raise AdminError(400, f"the request is invalid: {error}") from error
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import TypeAlias
 
 import crc32c
 from msgspec.structs import replace
@@ -20,7 +19,7 @@ from cluster.topology.planner import forecast
 from cluster.topology.planning import disks_of, present_assignment, with_target_code
 
 # The directory in which the index of each drive is to be. None stands for the drive itself.
-Targets: TypeAlias = Mapping[DriveId, IndexStatus | None]
+type Targets = Mapping[DriveId, IndexStatus | None]
 DEPENDENCE = "the store would not survive the loss of one disk with indexes, although its shard files are on others"
 
 

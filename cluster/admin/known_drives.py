@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 
@@ -22,7 +22,7 @@ from cluster.state.locations import is_url, parse_location
 from cluster.topology.changes.positions import PositionRef, find_positions, position_at
 
 # A drive without a position is unused ("free"), is about to get a position, or is handing its position over.
-Role: TypeAlias = Literal["placed", "free", "coming", "leaving"]
+type Role = Literal["placed", "free", "coming", "leaving"]
 _SHORTEST_ID = 4  # hexadecimal digits by which a drive may be named
 
 

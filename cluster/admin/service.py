@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 import attrs
 import msgspec
@@ -33,9 +33,6 @@ from cluster.node.gateways.messages import ExecuteAdmin, StorageReply
 from cluster.node.running import Node
 from cluster.rpc import messages as rpc
 from cluster.rpc.errors import CALL_ERRORS
-
-_Q = TypeVar("_Q", bound=AdminRequest[Any])
-_R = TypeVar("_R")
 
 _FORWARD_SECONDS = 80.0  # longer than any operation takes, and shorter than a command waits
 _LAYOUT_SECONDS = 5.0  # to receive a layout that the other node of a forwarded request has
@@ -64,11 +61,11 @@ class AdminCall(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @attrs.frozen
-class AdminOperation(Generic[_Q]):
+class AdminOperation[Q: AdminRequest[Any]]:
     """A type of request and its handler, which returns the request's type of response, or raises ClusterError."""
 
-    request: type[_Q]
-    handler: Callable[["AdminContext", _Q], Awaitable[Any]]
+    request: type[Q]
+    handler: Callable[[AdminContext, Q], Awaitable[Any]]
 
 
 class OperationTable:
@@ -118,9 +115,9 @@ class AdminContext:
             raise ConfigError(f"the machine {name} has several nodes: name one of them")
         return first.node
 
-    async def ask_nodes(
-        self, request: AdminRequest[_R], answer_here: Callable[[], Awaitable[_R]], *, only: str = ""
-    ) -> tuple[dict[str, _R], list[str]]:
+    async def ask_nodes[R](
+        self, request: AdminRequest[R], answer_here: Callable[[], Awaitable[R]], *, only: str = ""
+    ) -> tuple[dict[str, R], list[str]]:
         """Collects each node's own answer to a forwardable request. Call it from the handler of that request.
 
         A request that was forwarded gets only this node's answer. `only` restricts the question to the named node or
@@ -131,7 +128,7 @@ class AdminContext:
         """
         core = self.node.core
         names = node_names(core.layout.nodes)
-        answers = dict[NodeId, _R]()
+        answers = dict[NodeId, R]()
         if self.caller.via:
             return {names[core.me]: await answer_here()}, []
         entries = find_node(core.layout, only) if only else core.layout.nodes
@@ -149,7 +146,7 @@ class AdminContext:
         silent = [names[node] for node in asked if node not in answers]
         return {names[node]: answers[node] for node in asked if node in answers}, silent
 
-    async def forward(self, target: NodeId, request: AdminRequest[_R]) -> _R:
+    async def forward[R](self, target: NodeId, request: AdminRequest[R]) -> R:
         """Executes a request on another node on behalf of the caller. A request is forwarded at most once.
 
         When this returns, this node has normally learned of any change that the request has made to the layout or to
@@ -195,7 +192,7 @@ class AdminContext:
         if request.is_change():
             await core.agreement.wait_for(reply.epoch, _LAYOUT_SECONDS)
             await peer.refresh_drives()
-        return cast("_R", msgspec.json.decode(reply.body, type=request.response_type()))
+        return cast("R", msgspec.json.decode(reply.body, type=request.response_type()))
 
 
 @attrs.frozen
@@ -207,9 +204,9 @@ class AdminService:
     emit: Emit
     is_for_import: bool = False  # it may make changes while an import refuses those of others
 
-    async def execute(
-        self, request: AdminRequest[_R], caller: AdminCaller, credential: object = None
-    ) -> _R:
+    async def execute[R](
+        self, request: AdminRequest[R], caller: AdminCaller, credential: object = None
+    ) -> R:
         """Executes a request for a caller who is allowed its action. Raises only AdminError."""
         with supervise_operation(request, caller, self.emit):
             # An interrupted import begins again, which would undo a change that was made during it. A node that is
@@ -225,7 +222,7 @@ class AdminService:
             if request.is_change():
                 # The operator's next S3 request must see the change.
                 await self.node.core.gateways.sync()
-            return cast("_R", response)
+            return cast("R", response)
 
     async def answer_gateway(self, message: ExecuteAdmin) -> StorageReply:
         """Executes a request that a gateway of this node has received. See `execute_in_storage`."""
@@ -260,18 +257,18 @@ class AdminService:
         return rpc.Forwarded(status, body, core.layout.epoch)
 
 
-async def execute_in_storage(
+async def execute_in_storage[R](
     ask: Callable[[ExecuteAdmin], Awaitable[StorageReply]],
-    request: AdminRequest[_R],
+    request: AdminRequest[R],
     caller: AdminCaller,
-) -> _R:
+) -> R:
     """Makes the storage process execute a request that a gateway has received. Raises only AdminError."""
     reply = await ask(
         ExecuteAdmin(request.route, msgspec.json.encode(request), msgspec.json.encode(caller))
     )
     if not reply.ok:
         raise AdminError(reply.status, reply.reason)
-    return cast("_R", msgspec.convert(json.loads(reply.response), request.response_type()))
+    return cast("R", msgspec.convert(json.loads(reply.response), request.response_type()))
 
 
 def admin_status_of(error: ClusterError) -> int:

@@ -2,12 +2,10 @@
 
 from collections import deque
 from collections.abc import Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from cluster.admin.api.drives import RepairProgress
 from cluster.base.meters import LATENCY_BOUNDS, estimate_quantile
-
-_T = TypeVar("_T")
 
 _WINDOW_SECONDS = 60.0
 _MIN_STEP_SECONDS = 1.0  # between the samples that are kept, which bounds their number
@@ -22,18 +20,18 @@ class RecentLatency(NamedTuple):
     calls_per_second: float | None
 
 
-class _Sample(NamedTuple, Generic[_T]):
+class _Sample[T](NamedTuple):
     taken_at: float
-    value: _T
+    value: T
 
 
-class _Window(Generic[_T]):
+class _Window[T]:
     """The samples of the last minute."""
 
     def __init__(self) -> None:
-        self._samples: deque[_Sample[_T]] = deque()
+        self._samples: deque[_Sample[T]] = deque()
 
-    def add(self, now: float, sample: _T) -> tuple[float, _T] | None:
+    def add(self, now: float, sample: T) -> tuple[float, T] | None:
         """Adds a sample, and returns the age in seconds and the value of an earlier one to compare it with.
 
         That is the oldest sample of the last minute or, if there is none, the latest before. It is None at first.

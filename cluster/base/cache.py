@@ -10,18 +10,14 @@ import math
 import sys
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
-from typing import Generic, ParamSpec, TypeVar
 
 from cluster.base.capacity import memory_share
 
 MIB = 1 << 20
 _ENTRY_BYTES = 200  # the cache's own bookkeeping for one entry
-_K = TypeVar("_K", bound=Hashable)
-_V = TypeVar("_V")
-_P = ParamSpec("_P")
 
 
-class SizedCache(Generic[_K, _V]):
+class SizedCache[K: Hashable, V]:
     """A mapping that evicts its oldest entries when their sizes exceed `budget` bytes. Not thread-safe.
 
     The budget is smaller in a process whose memory limit is below 512 MiB.
@@ -30,15 +26,15 @@ class SizedCache(Generic[_K, _V]):
     def __init__(self, budget: int) -> None:
         self._budget = budget * memory_share()
         self._used = 0
-        self._values: OrderedDict[_K, _V] = OrderedDict()
-        self._sizes: dict[_K, int] = {}
-        self.get: Callable[[_K], _V | None] = self._values.get  # None if the key is not cached
+        self._values: OrderedDict[K, V] = OrderedDict()
+        self._sizes: dict[K, int] = {}
+        self.get: Callable[[K], V | None] = self._values.get  # None if the key is not cached
 
-    def values(self) -> list[_V]:
+    def values(self) -> list[V]:
         """Returns all cached values."""
         return list(self._values.values())
 
-    def put(self, key: _K, value: _V, size: int) -> None:
+    def put(self, key: K, value: V, size: int) -> None:
         """Stores a value that takes `size` bytes together with its key. A value above the budget is not stored."""
         self.discard(key)
         size += _ENTRY_BYTES
@@ -50,23 +46,23 @@ class SizedCache(Generic[_K, _V]):
         self._sizes[key] = size
         self._used += size
 
-    def discard(self, key: _K) -> None:
+    def discard(self, key: K) -> None:
         """Removes a key if it is cached."""
         self._values.pop(key, None)
         self._used -= self._sizes.pop(key, 0)
 
 
-def memoize(budget: int) -> Callable[[Callable[_P, _V]], Callable[_P, _V]]:
+def memoize[**P, V](budget: int) -> Callable[[Callable[P, V]], Callable[P, V]]:
     """Caches the results of a pure function within `budget` bytes, arguments included.
 
     Arguments and results must be immutable trees of plain data. Exceptions and None are not cached.
     """
 
-    def decorate(function: Callable[_P, _V]) -> Callable[_P, _V]:
-        cache: SizedCache[Hashable, _V] = SizedCache(budget)
+    def decorate(function: Callable[P, V]) -> Callable[P, V]:
+        cache: SizedCache[Hashable, V] = SizedCache(budget)
 
         @functools.wraps(function)
-        def memoized(*args: _P.args, **kwargs: _P.kwargs) -> _V:
+        def memoized(*args: P.args, **kwargs: P.kwargs) -> V:
             key = (args, *kwargs.items()) if kwargs else args
             result = cache.get(key)
             if result is None:

@@ -32,7 +32,7 @@ class Ballot(msgspec.Struct, frozen=True, order=True, array_like=True, gc=False)
         return _PACKED.pack(self.hlc << 16 | self.logical, self.proposer)
 
     @classmethod
-    def unpack(cls, packed: bytes) -> "Ballot":
+    def unpack(cls, packed: bytes) -> Ballot:
         """Decodes the result of `pack`."""
         time, proposer = _PACKED.unpack(packed)
         return cls(time >> 16, time & MAX_LOGICAL, proposer)

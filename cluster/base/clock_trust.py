@@ -39,7 +39,7 @@ class ClockReading(msgspec.Struct, frozen=True):
         """Whether its node has no reason of its own to doubt it."""
         return self.jumped_ms == 0 and self.downtime_ms == 0
 
-    def agrees_with(self, other: "ClockReading") -> bool:
+    def agrees_with(self, other: ClockReading) -> bool:
         """Returns whether both clocks show the same time, within MAX_SKEW_MS."""
         return abs(self.offset_ms - other.offset_ms) <= MAX_SKEW_MS
 

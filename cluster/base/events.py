@@ -5,11 +5,9 @@ must not miss a change in a crash needs the change feed instead (cluster.feed).
 """
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from cluster.base.supervision import TaskFailed
-
-_E = TypeVar("_E")
 
 
 class EventBus:
@@ -19,7 +17,7 @@ class EventBus:
         self._subscriptions: list[tuple[type, Callable[[Any], None]]] = []
         self._consumers: dict[type, tuple[Callable[[Any], None], ...]] = {}
 
-    def subscribe(self, kind: type[_E], consumer: Callable[[_E], None]) -> None:
+    def subscribe[E](self, kind: type[E], consumer: Callable[[E], None]) -> None:
         """Registers `consumer` for all later events of the class `kind` or a subclass. `object` selects all events.
 
         The consumer runs synchronously in the publisher, so it must not block. It should hand slow work to a task

@@ -9,12 +9,11 @@ addition to an item of a list.
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from typing import TypeAlias
 
-LabelValues: TypeAlias = tuple[str, ...]
+type LabelValues = tuple[str, ...]
 # The value of a counter or a gauge as a list of one item. For a histogram, the number of observations in each bucket
 # (not cumulative, and ending with the bucket for +Inf), followed by their sum.
-Numbers: TypeAlias = list[float]
+type Numbers = list[float]
 
 OVERFLOW_LABEL = "(other)"
 LATENCY_BOUNDS = (
@@ -37,7 +36,7 @@ LATENCY_BOUNDS = (
     120,
 )
 
-METERS: dict[str, "Meter"] = {}  # by name
+METERS: dict[str, Meter] = {}  # by name
 
 
 class Meter:

@@ -79,7 +79,7 @@ def finding_address(path: Path) -> Iterator[str]:
         yield address
 
 
-def read_peer_user(connection: "trio.socket.SocketType") -> int:
+def read_peer_user(connection: trio.socket.SocketType) -> int:
     """Returns the id of the user at the other end of a connection. It is fit for a log, but proves nothing."""
     credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     user: int = _CREDENTIALS.unpack(credentials)[1]

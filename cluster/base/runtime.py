@@ -6,9 +6,7 @@ offloaded work inline. Protocol code reads clocks and starts threads only throug
 
 from collections.abc import Awaitable, Callable
 from random import Random
-from typing import Protocol, TypeVar
-
-_T = TypeVar("_T")
+from typing import Protocol
 
 
 def lacks_thread_or_memory(error: Exception) -> bool:
@@ -33,7 +31,7 @@ class Runtime(Protocol):
         """Returns the wall clock at process start plus the milliseconds elapsed since then. It never jumps."""
         ...
 
-    def offload(self, work: Callable[[], _T]) -> Awaitable[_T]:
+    def offload[T](self, work: Callable[[], T]) -> Awaitable[T]:
         """Runs CPU-bound work, or file I/O outside the open drives, in a worker thread.
 
         Raises:

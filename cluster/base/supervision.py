@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import trio
@@ -11,7 +11,6 @@ FIRST_PAUSE_SECONDS = 0.1
 LONGEST_PAUSE_SECONDS = 60.0
 
 Emit = Callable[[object], None]
-_T = TypeVar("_T")
 
 
 class TaskFailed(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,8 +79,8 @@ async def run_together(*jobs: Callable[[], Awaitable[object]]) -> None:
         del error
 
 
-async def run_for_each(
-    items: Sequence[_T], work: Callable[[_T], Awaitable[None]], at_once: int
+async def run_for_each[T](
+    items: Sequence[T], work: Callable[[T], Awaitable[None]], at_once: int
 ) -> None:
     """Calls `work` for every item, `at_once` at a time. It fails like run_together."""
     left = iter(items)

@@ -8,7 +8,6 @@ import threading
 from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 import attrs
 import outcome
@@ -16,7 +15,6 @@ import trio
 
 from cluster.base.threads import LoopCalls, loop_calls
 
-_T = TypeVar("_T")
 # How a pool without any thread waits for one that another pool of the process returns to Trio's cache.
 _RETRIES = 50
 _RETRY_SECONDS = 0.02
@@ -42,7 +40,7 @@ class ThreadPool:
         self._queue = OrderedDict[_Job, Callable[[], object]]()
         self._threads = 0
 
-    async def run(self, work: Callable[[], _T], *, abandon_on_cancel: bool = False) -> _T:
+    async def run[T](self, work: Callable[[], T], *, abandon_on_cancel: bool = False) -> T:
         """Returns the result of `work`, or raises its error. A cancellation withdraws work that has not begun.
 
         Raises RuntimeError or MemoryError if the pool has no thread, and gets none within a second.
@@ -51,7 +49,7 @@ class ThreadPool:
         job = _Job(trio.lowlevel.current_task(), loop_calls())
         try:
             self._submit(job, work)
-        except (RuntimeError, MemoryError):
+        except RuntimeError, MemoryError:
             if not await self._submit_again(job, work):
                 raise
 
@@ -61,7 +59,7 @@ class ThreadPool:
             job.task = None
             return trio.lowlevel.Abort.SUCCEEDED
 
-        result: _T = await trio.lowlevel.wait_task_rescheduled(abort)
+        result: T = await trio.lowlevel.wait_task_rescheduled(abort)
         return result
 
     def interrupt(self, make_error: Callable[[], Exception]) -> None:
@@ -89,7 +87,7 @@ class ThreadPool:
             self._threads += 1
         try:
             trio.lowlevel.start_thread_soon(self._run_jobs, lambda ended: ended.unwrap())
-        except (RuntimeError, MemoryError):
+        except RuntimeError, MemoryError:
             with self._lock:
                 self._threads -= 1
                 has_threads = self._threads > 0

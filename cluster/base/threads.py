@@ -3,12 +3,10 @@
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 import outcome
 import trio
 
-_T = TypeVar("_T")
 _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
 
 
@@ -48,13 +46,13 @@ def loop_calls() -> LoopCalls:
         return _loop_calls.get()
 
 
-async def start_thread(
-    work: Callable[[], _T], deliver: Callable[[outcome.Outcome[_T]], None]
+async def start_thread[T](
+    work: Callable[[], T], deliver: Callable[[outcome.Outcome[T]], None]
 ) -> None:
     """Starts `work` in a thread, which passes the outcome to `deliver`. Retries until a thread can be started."""
     while True:
         try:
             trio.lowlevel.start_thread_soon(work, deliver)
             return
-        except (RuntimeError, MemoryError):
+        except RuntimeError, MemoryError:
             await trio.sleep(_SHORTAGE_SECONDS)

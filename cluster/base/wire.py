@@ -6,14 +6,12 @@ with the wall clock.
 """
 
 import enum
-from typing import Annotated, Generic, TypeVar
+from typing import Annotated
 
 import msgspec
 
 from cluster.base.clock import MAX_HLC, MAX_LOGICAL, Ballot, HybridClock
 from cluster.base.ids import ClusterId, NodeId
-
-_T = TypeVar("_T")
 
 MAX_TIMEOUT_MS = 48 * 3600 * 1000  # twice the longest PUT
 # The year 6429. No system clock can be set that far ahead, and merging such a time could exhaust the ballots.
@@ -103,19 +101,19 @@ def make_header(
     return Header(cluster, epoch, source, now.hlc, now.logical, start, number, timeout_ms)
 
 
-class StrictCodec(Generic[_T]):
+class StrictCodec[T]:
     """A MessagePack codec for one type, with strict validation, a size limit, and WireError as its only error."""
 
-    def __init__(self, kind: type[_T], max_bytes: int) -> None:
+    def __init__(self, kind: type[T], max_bytes: int) -> None:
         self._decoder = msgspec.msgpack.Decoder(kind)
         self._encoder = msgspec.msgpack.Encoder()
         self.max_bytes = max_bytes
 
-    def encode(self, value: _T) -> bytes:
+    def encode(self, value: T) -> bytes:
         """Encodes a message."""
         return self._encoder.encode(value)
 
-    def decode(self, data: bytes | memoryview) -> _T:
+    def decode(self, data: bytes | memoryview) -> T:
         """Decodes a message. Raises WireError if the data is malformed or too long."""
         if len(data) > self.max_bytes:
             raise WireError(f"a message of {len(data)} bytes; at most {self.max_bytes} are allowed")

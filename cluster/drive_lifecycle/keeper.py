@@ -28,7 +28,7 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 import trio
@@ -76,7 +76,6 @@ from cluster.standing.rule import DriveVerdict, Standing, Testimony
 from cluster.standing.witnesses import Witnesses
 from cluster.state.locations import DriveLocation, DriveUrl
 
-_T = TypeVar("_T")
 _INDEX_ATTEMPTS = 3  # openings that fail on a working disk before the index is given up
 _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
 # A corrupt index is verified again after this time, or after this multiple of the time that its last opening took.
@@ -680,7 +679,7 @@ class SlotKeeper:
         self._hold_seconds = 0.0
         self.show()
 
-    async def _offload(self, work: Callable[[], _T]) -> _T:
+    async def _offload[T](self, work: Callable[[], T]) -> T:
         """Runs `work` in the slot's thread, retrying until a thread can be started."""
         while True:
             try:

@@ -7,7 +7,7 @@ have done in the meantime.
 from collections.abc import Collection, Sequence
 from pathlib import Path
 from random import SystemRandom
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 import trio
@@ -38,7 +38,7 @@ from cluster.standing.witnesses import Witnesses
 from cluster.state.directory import StateDirectory
 from cluster.state.locations import DriveLocation, DriveUrl, only_directories
 
-Outcome: TypeAlias = Literal["readmitted", "healthy", "pending", "refused"]
+type Outcome = Literal["readmitted", "healthy", "pending", "refused"]
 _ANSWER_SECONDS = 20.0  # shorter than the command line's timeout
 _NOT_OFFLINE = "only a running node can verify a drive that is not a directory: start the node"
 
@@ -157,7 +157,7 @@ def _probe(root: Path) -> None:
     try:
         DriveLock(root).release()
         FileOps().sync_directory(root)
-    except (OSError, ConfigError):
+    except OSError, ConfigError:
         return
 
 

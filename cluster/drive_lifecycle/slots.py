@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -36,7 +35,6 @@ from cluster.standing.rule import NO_TESTIMONY, FateCause, Testimony
 from cluster.standing.witnesses import WATERMARK_SECONDS, Witnesses
 from cluster.state.locations import DriveLocation, only_directories
 
-_T = TypeVar("_T")
 _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
 OPEN_SECONDS = 10.0  # longest time that startup waits for a drive
 _SEARCH_SECONDS = 2.0  # polling interval for a missing directory
@@ -377,7 +375,7 @@ class DriveSlots:
             running.scope.cancel()
             await running.ended.wait()
 
-    async def _offload(self, work: Callable[[], _T]) -> _T:
+    async def _offload[T](self, work: Callable[[], T]) -> T:
         """Runs `work` in a thread, retrying until one can be started."""
         while True:
             try:

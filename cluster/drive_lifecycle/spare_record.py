@@ -39,7 +39,7 @@ class SpareRecord(msgspec.Struct, frozen=True):
     @classmethod
     def locate(
         cls, named: Sequence[DriveLocation], environment: Mapping[str, str], peer_listen: str = ""
-    ) -> "SpareRecord":
+    ) -> SpareRecord:
         """Chooses the directory by the XDG Base Directory Specification, and by the first named drive."""
         home = environment.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111 - never raises
         # Without a home directory there is no place for a copy, and every access below /dev/null fails.

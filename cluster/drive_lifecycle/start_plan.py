@@ -9,7 +9,6 @@ foreign files, another node's drive or a copy of a drive is WRONG. The node neve
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -33,7 +32,7 @@ from cluster.erasure.profile import choose_code
 from cluster.state.durable_files import create_directory
 from cluster.state.locations import DriveLocation, parse_location
 
-Owner: TypeAlias = tuple[ClusterId, NodeId]
+type Owner = tuple[ClusterId, NodeId]
 NO_ANSWER = "does not answer (its disk may hang)"
 NOT_NAMED = "was not named: add it to --drives or, if this node is a copy, add a copy of it"
 _HAS_LEFT = "holds a drive that has left this node"

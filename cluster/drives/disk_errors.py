@@ -30,7 +30,7 @@ class DiskErrorKind(enum.Enum):
     CHECKSUM = "checksum"  # a read succeeded, but returned other bytes than were written
 
     @classmethod
-    def of_read(cls, error: Exception | str) -> "DiskErrorKind":
+    def of_read(cls, error: Exception | str) -> DiskErrorKind:
         """Returns READ for an error of the operating system, and CHECKSUM for a failed verification."""
         return cls.READ if isinstance(error, OSError) else cls.CHECKSUM
 
@@ -61,7 +61,7 @@ class ErrorHistory(msgspec.Struct, frozen=True, kw_only=True):
         """Returns whether an error at this place has been counted already."""
         return place in self.places and now_ms // _DAY_MS - self.places[place] < _PLACE_DAYS
 
-    def add(self, kind: DiskErrorKind, place: str, message: str, now_ms: int) -> "ErrorHistory":
+    def add(self, kind: DiskErrorKind, place: str, message: str, now_ms: int) -> ErrorHistory:
         """Returns the history after an error.
 
         `place` names what is damaged, such as a file or a page. An error counts only if its place is not known yet, and

@@ -6,7 +6,7 @@ Trio thread, so a quorum round over six drives costs one task switch instead of 
 
 import enum
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, Protocol
 
 import msgspec
 
@@ -18,7 +18,7 @@ from cluster.erasure.shard_format import ShardHeader
 from cluster.register.messages import ReplyTo, Request, Withdraw
 from cluster.register.remote_bodies import ReferenceCheck
 
-Blob: TypeAlias = bytes | bytearray | memoryview
+type Blob = bytes | bytearray | memoryview
 UNLIMITED = 1 << 60  # bytes
 SHARD_MISSING = "missing"  # the reason for `report_bad_shard` after a ShardMissingError
 
@@ -155,7 +155,7 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     lost_ranges: tuple[tuple[RowKey, RowKey], ...] = ()
 
     @classmethod
-    def missing(cls, drive: DriveId, reason: str) -> "DriveStatus":
+    def missing(cls, drive: DriveId, reason: str) -> DriveStatus:
         """Returns the status of a drive about which nothing is known."""
         return cls(
             drive=drive,

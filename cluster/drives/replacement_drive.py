@@ -6,15 +6,12 @@ go only to the new drive.
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 from cluster.base.ids import DataId, DriveId
 from cluster.drives.drive import SERVING_FILES, Drive, DriveError, DriveState, DriveStatus
 from cluster.drives.inflow import Inflow
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.remote_bodies import ReferenceCheck
-
-_T = TypeVar("_T")
 
 
 class ReplacementDrive:
@@ -62,7 +59,7 @@ class ReplacementDrive:
         """See Drive."""
         return await self._read(lambda drive: drive.read_digests(header, stripes))
 
-    async def _read(self, read: Callable[[Drive], Awaitable[_T]]) -> _T:
+    async def _read[T](self, read: Callable[[Drive], Awaitable[T]]) -> T:
         """Reads from the new drive, falling back to the previous one. If both fail, raises the new drive's error."""
         try:
             return await read(self.current)

@@ -127,7 +127,7 @@ class BackgroundSwitch:
         self.recodings = Window(self._size_window)  # separate, so that no repair waits for them
         self.scrub_delays = trio.Lock()
 
-    def throttle(self, drive: DriveId | None = None) -> "Throttle":
+    def throttle(self, drive: DriveId | None = None) -> Throttle:
         """Returns the throttle of a drive, or without `drive` the one for work that spans all drives of the node."""
         if drive not in self._throttles:
             self._throttles[drive] = Throttle(self)

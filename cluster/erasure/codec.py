@@ -132,7 +132,7 @@ class Codec:
 
 
 @functools.lru_cache(maxsize=64)
-def _driver_for(k: int, m: int) -> "ECDriver":
+def _driver_for(k: int, m: int) -> ECDriver:
     """Creating a driver takes a few milliseconds, so all rotations of a code share one."""
     return ECDriver(k=k, m=m, ec_type="isa_l_rs_cauchy")
 

@@ -1,7 +1,6 @@
 """What the consumers of the change feed get. docs/internals/events-and-extensions.md describes the guarantees."""
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from typing import TypeAlias
 
 import attrs
 import msgspec
@@ -71,7 +70,7 @@ class SubscriberUnavailableError(Exception):
 
 # Processes a batch of one subscriber's changes, in order of their sequencers. It returns those that it could not
 # process. They stay in the queue and are offered again after a delay, while later changes go ahead.
-Deliver: TypeAlias = Callable[[str, Sequence[ObjectChange]], Awaitable[Collection[ObjectChange]]]
+type Deliver = Callable[[str, Sequence[ObjectChange]], Awaitable[Collection[ObjectChange]]]
 
 
 class QueueBacklog(msgspec.Struct, frozen=True):

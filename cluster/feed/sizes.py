@@ -24,7 +24,7 @@ class QueueSize(msgspec.Struct, frozen=True):
     bytes: int
     oldest_ms: int
 
-    def __add__(self, other: "QueueSize") -> "QueueSize":
+    def __add__(self, other: QueueSize) -> QueueSize:
         oldest_ms = min(self.oldest_ms, other.oldest_ms)
         return QueueSize(self.changes + other.changes, self.bytes + other.bytes, oldest_ms)
 

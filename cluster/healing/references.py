@@ -123,7 +123,9 @@ async def decide_bodies(
             registers.clock.advance_past(max(Ballot.unpack(check.ballot) for check in checks))
             chosen = await registers.confirm(ref, rewrite=True)
             verdicts = await decide(chosen)
-        if chosen.state.spilled is not None and any(map(_may_be_a_copy, checks, verdicts)):
+        if chosen.state.spilled is not None and any(
+            map(_may_be_a_copy, checks, verdicts, strict=False)
+        ):
             await _fence_spills(registers, ref)
             verdicts = await decide(chosen)
     except StaleBucketError:  # background work gets this only for deleted buckets

@@ -1,7 +1,6 @@
 """Repairs a single row on a drive: copies the chosen state to it, or rewrites the row if its copy is corrupt."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TypeAlias, TypeVar
 
 import msgspec
 import trio
@@ -44,8 +43,7 @@ from cluster.register.partitions import key_space_of, partition_of
 from cluster.register.records import BodyId, BodyRef, KeyState, decode_state
 from cluster.topology.changes.positions import find_positions
 
-_T = TypeVar("_T")
-_Work: TypeAlias = Callable[[_T], Awaitable[bool | None]]
+type _Work[T] = Callable[[T], Awaitable[bool | None]]
 
 
 class Copier(msgspec.Struct, frozen=True):
@@ -340,7 +338,7 @@ def make_install(row: SyncRow, version: int, epoch: int) -> Install | None:
     )
 
 
-async def for_each(items: Sequence[_T], at_once: int, work: _Work[_T]) -> int:
+async def for_each[T](items: Sequence[T], at_once: int, work: _Work[T]) -> int:
     """Calls `work` for every item, `at_once` at a time, and returns the number of items that failed.
 
     An item fails if `work` returns False or raises ClusterError. Failed items are retried one at a time until one fails
@@ -348,7 +346,7 @@ async def for_each(items: Sequence[_T], at_once: int, work: _Work[_T]) -> int:
     """
     if not items:
         return 0
-    failed: list[_T] = []
+    failed: list[T] = []
     waiting = iter(items)
 
     async def work_through() -> None:
@@ -363,7 +361,7 @@ async def for_each(items: Sequence[_T], at_once: int, work: _Work[_T]) -> int:
     return 0
 
 
-async def _succeeds(work: _Work[_T], item: _T) -> bool:
+async def _succeeds[T](work: _Work[T], item: T) -> bool:
     try:
         return await work(item) is not False
     except ClusterError:

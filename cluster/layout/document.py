@@ -6,7 +6,7 @@ to overtake the changes that the lost nodes may have made (ADR 21).
 
 from collections.abc import Hashable, Mapping, Sequence
 from functools import cached_property
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 
@@ -22,9 +22,9 @@ CHUNK_BYTES = 4 * 1024 * 1024
 
 
 # The kinds of work with which a store changes other systems; see cluster.layout.forks.
-Outbound: TypeAlias = Literal["replication", "tiers", "notifications"]
+type Outbound = Literal["replication", "tiers", "notifications"]
 # What only the files of MinIO have during an import (ADR 117): some keys, the data of some versions, or nothing.
-ImportStage: TypeAlias = Literal["keys", "data", ""]
+type ImportStage = Literal["keys", "data", ""]
 
 
 class Pool(msgspec.Struct, frozen=True, array_like=True):

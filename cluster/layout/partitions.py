@@ -24,7 +24,7 @@ class KeySpace(enum.IntEnum):
     SYSTEM = -1
 
     @classmethod
-    def of(cls, partition: PartitionId) -> "KeySpace":
+    def of(cls, partition: PartitionId) -> KeySpace:
         """Returns the key space to which a partition belongs."""
         return cls.SYSTEM if partition == SYSTEM else cls.OBJECTS
 

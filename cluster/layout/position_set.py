@@ -15,7 +15,7 @@ class PositionSet(msgspec.Struct, frozen=True):
     bitmap: int = 0  # Bit p is set if position p is a member. It is never negative.
 
     @classmethod
-    def of(cls, positions: Iterable[int]) -> "PositionSet":
+    def of(cls, positions: Iterable[int]) -> PositionSet:
         """Returns the set of these positions, which may repeat. Raises ValueError if one is negative."""
         bitmap = 0
         for position in positions:
@@ -23,7 +23,7 @@ class PositionSet(msgspec.Struct, frozen=True):
         return cls(bitmap)
 
     @classmethod
-    def first(cls, count: int) -> "PositionSet":
+    def first(cls, count: int) -> PositionSet:
         """Returns the positions from 0 to `count` - 1, which are all those of a code with `count` shards."""
         return cls((1 << count) - 1)
 
@@ -40,16 +40,16 @@ class PositionSet(msgspec.Struct, frozen=True):
     def __len__(self) -> int:
         return self.bitmap.bit_count()
 
-    def __or__(self, other: "PositionSet") -> "PositionSet":
+    def __or__(self, other: PositionSet) -> PositionSet:
         return PositionSet(self.bitmap | other.bitmap)
 
-    def __and__(self, other: "PositionSet") -> "PositionSet":
+    def __and__(self, other: PositionSet) -> PositionSet:
         return PositionSet(self.bitmap & other.bitmap)
 
-    def __sub__(self, other: "PositionSet") -> "PositionSet":
+    def __sub__(self, other: PositionSet) -> PositionSet:
         return PositionSet(self.bitmap & ~other.bitmap)
 
-    def issubset(self, other: "PositionSet") -> bool:
+    def issubset(self, other: PositionSet) -> bool:
         """Returns whether `other` contains every position of this set."""
         return not self.bitmap & ~other.bitmap
 

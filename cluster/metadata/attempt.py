@@ -9,7 +9,6 @@ Every write passes through here, so the drives that have promised or accepted ar
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import TypeAlias
 
 import trio
 from msgspec.structs import replace
@@ -48,7 +47,7 @@ from cluster.register.proposer import (
 )
 from cluster.register.records import BodyId, KeyState
 
-AttemptEnd: TypeAlias = Outcome | Retry | LayoutChanged
+type AttemptEnd = Outcome | Retry | LayoutChanged
 _TEMPORARY_REFUSALS = (Nack, StaleEpoch, Failed)
 FetchBodies = Callable[[KeyState], Awaitable[Mapping[BodyId, bytes] | None]]
 

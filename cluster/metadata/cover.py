@@ -97,7 +97,7 @@ class Cover:
         """Returns the partition of a row."""
         return partition_of(self.mask, row)
 
-    def restricted_to(self, drives: int) -> "Cover":
+    def restricted_to(self, drives: int) -> Cover:
         """Returns a cover in which only the drives of this bitmap may be read."""
 
         def may_be_read(drive: Drive) -> bool:

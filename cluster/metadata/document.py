@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Generic, TypeVar
 
 import attrs
 import msgspec
@@ -12,20 +11,19 @@ from cluster.metadata.register_client import RegisterClient
 from cluster.register.mutations import DeleteVersion, HeadIs
 
 _MAX_TRIES = 8
-_T = TypeVar("_T")
 
 
 @attrs.frozen
-class Document(Generic[_T]):
+class Document[T]:
     """A system document: `header`, followed by MessagePack. Its value is `empty` until it is first written."""
 
     registers: RegisterClient
     name: bytes
-    decoder: "msgspec.msgpack.Decoder[_T]"
-    empty: _T
+    decoder: msgspec.msgpack.Decoder[T]
+    empty: T
     header: bytes = b""
 
-    async def read(self) -> _T:
+    async def read(self) -> T:
         """Reads the current value from a quorum.
 
         Raises:
@@ -34,7 +32,7 @@ class Document(Generic[_T]):
         """
         return (await self._read())[0]
 
-    async def update(self, change: Callable[[_T], _T]) -> _T:
+    async def update(self, change: Callable[[T], T]) -> T:
         """Replaces the value with `change(value)`, and returns the new value. An unchanged value is not written.
 
         `change` is called again after each conflict with another writer, so it must not have side effects.
@@ -58,7 +56,7 @@ class Document(Generic[_T]):
         """Removes the document, if it exists. Raises the errors of RegisterClient.commit."""
         await self.registers.commit(self.registers.system_ref(self.name), DeleteVersion())
 
-    async def _read(self) -> tuple[_T, HeadIs]:
+    async def _read(self) -> tuple[T, HeadIs]:
         """Returns the current value, and the precondition that holds for as long as nobody writes the document."""
         stored = await self.registers.read_document(self.name)
         if stored is None:

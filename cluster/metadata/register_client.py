@@ -86,7 +86,7 @@ class RegisterRef(msgspec.Struct, frozen=True):
     row: RowKey
     bucket_epoch: int = 0
 
-    def validated(self) -> "RegisterRef":
+    def validated(self) -> RegisterRef:
         """Returns the address for the rest of a request, once a quorum has validated its cached bucket record.
 
         Later changes of the bucket's settings then no longer interrupt the request (see cluster.register.eras).
@@ -174,7 +174,7 @@ class RegisterClient:
             fetch_layout=fetch_layout,
         )
 
-    def with_cover(self, cover: Cover) -> "RegisterClient":
+    def with_cover(self, cover: Cover) -> RegisterClient:
         """Returns a client that uses only these drives. It shares the timer, and needs no `run`."""
         other = copy(self)
         other.directory = FixedMembers(cover)

@@ -51,7 +51,7 @@ class Round:
         "shielded",
     )
 
-    def __init__(self, drives: Sequence[Drive], on_reply: OnReply, timer: "RoundTimer") -> None:
+    def __init__(self, drives: Sequence[Drive], on_reply: OnReply, timer: RoundTimer) -> None:
         self._drives = drives
         self._on_reply: OnReply | None = on_reply
         self._timer = timer

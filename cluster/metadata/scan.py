@@ -197,7 +197,7 @@ class Scanner:
     def _is_due(self, page: Sequence[ScannedRow]) -> bool:
         return is_page_due(len(page), self._deadline)
 
-    def _repair_stale_copies(self, merged_rows: Sequence["_MergedRow"]) -> None:
+    def _repair_stale_copies(self, merged_rows: Sequence[_MergedRow]) -> None:
         """Announces the chosen state of the rows that all drives have returned, but not in that state.
 
         A drive that has omitted a row may have purged it, so only a quorum read of that row leads to a repair.
@@ -232,7 +232,7 @@ class Scanner:
             raise
 
     async def _resolve_rows(
-        self, span: Span, merged_rows: Sequence["_MergedRow"], *, only_live: bool
+        self, span: Span, merged_rows: Sequence[_MergedRow], *, only_live: bool
     ) -> Sequence[ScannedRow | None]:
         """Returns what the listing shows for each merged row, in the same order, with None for a row that it omits.
 
@@ -269,7 +269,7 @@ class Scanner:
         return resolved
 
     async def _read_row(
-        self, span: Span, merged: "_MergedRow", *, only_live: bool
+        self, span: Span, merged: _MergedRow, *, only_live: bool
     ) -> ScannedRow | None:
         """Resolves a row by a quorum read. Returns None if the listing omits it."""
         row = merged.row
@@ -285,7 +285,7 @@ class Scanner:
         is_hidden = state.live is None if only_live else state.is_tombstone
         return None if is_hidden else ScannedRow(row, encode_state(state))
 
-    async def _resolve_prefix(self, span: Span, merged: "_MergedRow") -> ScannedRow | None:
+    async def _resolve_prefix(self, span: Span, merged: _MergedRow) -> ScannedRow | None:
         """Returns the common prefix of the witness `merged` if any row below it is live, and otherwise None."""
         prefix = _common_prefix(span, merged.row)
         inside = Span(

@@ -5,27 +5,24 @@ for the next read, and shares it with all others that have arrived meanwhile.
 """
 
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Generic, TypeVar
 
 import attrs
 import trio
 
 from cluster.base.errors import ClusterError
 
-_T = TypeVar("_T")
-
 
 @attrs.define
-class _Series(Generic[_T]):
+class _Series[T]:
     """The consecutive reads of one key, which are numbered from 1."""
 
     callers: int = 0
     begun: int = 0
     finished: int = 0  # the read that has produced `outcome`
-    outcome: _T | ClusterError = attrs.field(init=False)
+    outcome: T | ClusterError = attrs.field(init=False)
     running: trio.Event | None = None  # is set when the current read ends
 
-    async def run_next(self, read: Callable[[], Awaitable[_T]]) -> None:
+    async def run_next(self, read: Callable[[], Awaitable[T]]) -> None:
         """Runs one read. If it is cancelled, another caller takes over."""
         self.begun += 1
         ended = trio.Event()
@@ -40,13 +37,13 @@ class _Series(Generic[_T]):
         self.finished = self.begun
 
 
-class SharedReads(Generic[_T]):
+class SharedReads[T]:
     """The reads of one process, of which at most one runs for each key."""
 
     def __init__(self) -> None:
-        self._series: dict[Hashable, _Series[_T]] = {}
+        self._series: dict[Hashable, _Series[T]] = {}
 
-    async def run(self, key: Hashable, read: Callable[[], Awaitable[_T]]) -> _T:
+    async def run(self, key: Hashable, read: Callable[[], Awaitable[T]]) -> T:
         """Returns the result, or raises the ClusterError, of a read that began after this call.
 
         All callers with the same key must pass equivalent functions.

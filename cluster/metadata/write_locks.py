@@ -59,7 +59,7 @@ class ProcessLocks:
         """Locks bytes of the file unless another process has locked any of them, and returns whether it did."""
         try:
             fcntl.lockf(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB, length, offset)
-        except (BlockingIOError, PermissionError):
+        except BlockingIOError, PermissionError:
             return False
         return True
 

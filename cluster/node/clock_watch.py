@@ -58,7 +58,7 @@ class _StoredClock(msgspec.Struct, frozen=True):
     is_behind: bool = False  # the clock showed an earlier date than `wall_ms`, or was not set
     downtimes: tuple[Downtime, ...] = ()
 
-    def is_outdated_by(self, present: "_StoredClock") -> bool:
+    def is_outdated_by(self, present: _StoredClock) -> bool:
         """Returns whether more has changed than that a little time has passed."""
         elapsed_ms = present.wall_ms - self.wall_ms
         is_date_current = -MAX_SKEW_MS <= elapsed_ms < _DATE_STORED_EVERY_MS
@@ -125,7 +125,7 @@ class ClockWatch:
         try:
             data = await self._runtime.offload(partial(read_mirrored, file))
             stored = msgspec.json.decode(data, type=_StoredClock)
-        except (OSError, UnicodeDecodeError, msgspec.MsgspecError):
+        except OSError, UnicodeDecodeError, msgspec.MsgspecError:
             self._restore_downtimes((), last_use_ms)
         else:
             self._restore(stored)

@@ -8,7 +8,6 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from typing import TypeVar
 
 import trio
 
@@ -47,7 +46,6 @@ from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.history import LayoutAdopted, describe_change
 from cluster.transport.base import PeerDownError, Transport
 
-_R = TypeVar("_R")
 _COMPARISON_SECONDS = 10.0  # a peer that is up returns a ping at once, unless it is overloaded
 
 
@@ -252,7 +250,7 @@ class Core(Coordinator):
         drives += [drive for drive_id, drive in own.items() if drive_id not in included]
         return await ask_statuses(drives)
 
-    async def ask_processes(self, query: ProcessQuery[_R]) -> dict[int, _R]:
+    async def ask_processes[R](self, query: ProcessQuery[R]) -> dict[int, R]:
         """Returns the answers of this process (0) and its gateways (from 1). See GatewayGroup.ask."""
         answers = await self.gateways.ask(query)
         return {0: self.queries.answer(query), **answers}

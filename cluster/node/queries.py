@@ -6,12 +6,9 @@ process asks with `Core.ask_processes`.
 
 import functools
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar, cast, get_args
+from typing import Any, cast, get_args
 
 import msgspec
-
-_R = TypeVar("_R")
-_Q = TypeVar("_Q", bound="ProcessQuery[Any]")
 
 
 class EncodedQuery(msgspec.Struct, frozen=True, tag=True):
@@ -21,7 +18,7 @@ class EncodedQuery(msgspec.Struct, frozen=True, tag=True):
     body: bytes
 
 
-class ProcessQuery(msgspec.Struct, Generic[_R], frozen=True):
+class ProcessQuery[R](msgspec.Struct, frozen=True):
     """Base class of questions. The type argument of a direct subclass is the type of its answer.
 
     Both must be types that msgspec can encode.
@@ -31,11 +28,11 @@ class ProcessQuery(msgspec.Struct, Generic[_R], frozen=True):
         """Returns the message that takes this question to a gateway."""
         return EncodedQuery(_name_of(type(self)), msgspec.msgpack.encode(self))
 
-    def decode_answer(self, answer: bytes) -> _R:
+    def decode_answer(self, answer: bytes) -> R:
         """Decodes the result of `QueryAnswers.answer_encoded`."""
         # The type of the answer is the argument in `class Question(ProcessQuery[Answer])`.
         kind = get_args(vars(type(self))["__orig_bases__"][0])[0]
-        return cast("_R", _decoder_for(kind).decode(answer))
+        return cast("R", _decoder_for(kind).decode(answer))
 
 
 class QueryAnswers:
@@ -44,14 +41,14 @@ class QueryAnswers:
     def __init__(self) -> None:
         self._answers: dict[str, tuple[type, Callable[[Any], Any]]] = {}
 
-    def register(self, kind: type[_Q], answer: Callable[[_Q], Any]) -> None:
+    def register[Q: ProcessQuery[Any]](self, kind: type[Q], answer: Callable[[Q], Any]) -> None:
         """Makes `answer` answer the questions of the class `kind`. It must not block."""
         self._answers[_name_of(kind)] = kind, answer
 
-    def answer(self, query: ProcessQuery[_R]) -> _R:
+    def answer[R](self, query: ProcessQuery[R]) -> R:
         """Answers a question of this process."""
         _, answer = self._answers[_name_of(type(query))]
-        return cast("_R", answer(query))
+        return cast("R", answer(query))
 
     def answer_encoded(self, query: EncodedQuery) -> bytes:
         """Answers a question of the storage process."""

@@ -76,7 +76,7 @@ class UploadBudgets:
         self._large = _WorkBudget(pool.budget * 2 // 3, _LARGE_UPLOADS)  # parity needs the rest
         self._small = _WorkBudget(_SMALL_BYTES, _SMALL_UPLOADS)
 
-    def open_ticket(self, size: int | None) -> "Ticket":
+    def open_ticket(self, size: int | None) -> Ticket:
         """Returns the ticket for the current requester's upload of `size` bytes, which is None if unknown."""
         is_small = size is not None and size <= SMALL_WORK
         return Ticket(self, self._small if is_small else self._large)

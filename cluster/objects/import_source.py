@@ -4,14 +4,12 @@ cli.minio.volume_import implements them. All methods raise ClusterError.
 """
 
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import attrs
 
 from cluster.objects.model import Bucket, Listing, Reader, VersionListing
 from cluster.register.records import Version
-
-ListedPage = TypeVar("ListedPage", Listing, VersionListing)
 
 
 @attrs.frozen
@@ -33,7 +31,7 @@ class PendingKeys(Protocol):
         """Returns once the key's record is authoritative. Every operation on a key must begin with this (I41)."""
         ...
 
-    async def import_page(
+    async def import_page[ListedPage: (Listing, VersionListing)](
         self, bucket: Bucket, query: PageQuery, list_page: Callable[[], Awaitable[ListedPage]]
     ) -> ListedPage:
         """Imports the keys of a page, and returns as much of the result of `list_page` as lacks none."""

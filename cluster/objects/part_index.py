@@ -5,7 +5,6 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import accumulate
 from operator import attrgetter
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -16,30 +15,29 @@ MANY_PARTS = 32  # the offsets of an object with more parts are cached
 INDEX_CACHE_BYTES = 16 * MIB  # in each process
 INDEXED_PART_BYTES = 64  # the memory that `index_part_list` needs for a part beyond its encoding
 
-_P_co = TypeVar("_P_co", bound=PartOutline, covariant=True)
 _SIZE_OF = attrgetter("size")
 _list_decoder = msgspec.msgpack.Decoder(list[msgspec.Raw])
 _part_decoder = msgspec.msgpack.Decoder(Part)
 
 
-class PartIndex(Generic[_P_co]):
+class PartIndex[P: PartOutline]:
     """The parts of an object, each of which is made only when it is needed.
 
     Attributes:
         offsets: The first byte of each part, and then the object's size.
     """
 
-    def __init__(self, offsets: Sequence[int], part_at: Callable[[int], _P_co]) -> None:
+    def __init__(self, offsets: Sequence[int], part_at: Callable[[int], P]) -> None:
         self.offsets = offsets
         self._part_at = part_at
 
     def __len__(self) -> int:
         return len(self.offsets) - 1
 
-    def __getitem__(self, index: int) -> _P_co:
+    def __getitem__(self, index: int) -> P:
         return self._part_at(index)
 
-    def __iter__(self) -> Iterator[_P_co]:
+    def __iter__(self) -> Iterator[P]:
         return map(self._part_at, range(len(self)))
 
     def find_touched(self, start: int, stop: int) -> range:
@@ -53,7 +51,7 @@ def add_up_offsets(sizes: Iterable[int]) -> Sequence[int]:
     return array("q", accumulate(sizes, initial=0))
 
 
-def index_parts(parts: Sequence[_P_co]) -> PartIndex[_P_co]:
+def index_parts[P: PartOutline](parts: Sequence[P]) -> PartIndex[P]:
     """Returns the index of parts that are already decoded."""
     return PartIndex(add_up_offsets(map(_SIZE_OF, parts)), parts.__getitem__)
 

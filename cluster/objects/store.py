@@ -5,7 +5,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 from msgspec.structs import replace
 
@@ -68,9 +68,6 @@ from cluster.register.counts import Counts
 from cluster.register.mutations import Precondition
 from cluster.register.records import Part, Upload, Version
 
-P = ParamSpec("P")
-_T = TypeVar("_T")
-
 
 class ObjectStore:
     """The implementation of `Objects`, which documents the operations. `nursery` must outlive all requests."""
@@ -132,14 +129,14 @@ class ObjectStore:
         self.context.records.clear()
         self.context.buffers.drop_free_buffers()
 
-    async def _run(
+    async def _run[**P, T](
         self,
-        operation: Callable[Concatenate[StoreContext, Bucket, bytes, P], Awaitable[_T]],
+        operation: Callable[Concatenate[StoreContext, Bucket, bytes, P], Awaitable[T]],
         bucket: Bucket,
         key: bytes,
         *args: P.args,
         **kwargs: P.kwargs,
-    ) -> _T:
+    ) -> T:
         """Runs an operation on a key, like `_run_in_bucket`.
 
         While a volume of MinIO is being imported in place, the key is first imported from there.
@@ -148,13 +145,13 @@ class ObjectStore:
             await pending.import_key(bucket, key)
         return await self._run_in_bucket(operation, bucket, key, *args, **kwargs)
 
-    async def _run_in_bucket(
+    async def _run_in_bucket[**P, T](
         self,
-        operation: Callable[Concatenate[StoreContext, Bucket, P], Awaitable[_T]],
+        operation: Callable[Concatenate[StoreContext, Bucket, P], Awaitable[T]],
         bucket: Bucket,
         *args: P.args,
         **kwargs: P.kwargs,
-    ) -> _T:
+    ) -> T:
         """Calls `operation(context, bucket, ...)`, and again with the current bucket if the drives find it outdated."""
         await self.context.wait_meter.note_request()
         with self.context.wait_meter:

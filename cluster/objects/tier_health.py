@@ -73,13 +73,13 @@ class TierHealth(msgspec.Struct, frozen=True, array_like=True):
         """The number of copies that are known to be lost."""
         return len(self.lost) + max(self.unlisted, self.scrub.unlisted)
 
-    def with_losses(self, losses: Iterable[LostCopy]) -> "TierHealth":
+    def with_losses(self, losses: Iterable[LostCopy]) -> TierHealth:
         """Returns the health with as many further losses as fit into the list."""
         known = {loss.copy_id for loss in self.lost}
         new = [loss for loss in losses if loss.copy_id not in known]
         return replace(self, lost=(*self.lost, *new)[:MOST_LOST_COPIES])
 
-    def without_losses(self, copy_ids: Collection[DataId]) -> "TierHealth":
+    def without_losses(self, copy_ids: Collection[DataId]) -> TierHealth:
         """Returns the health without the losses of these copies."""
         return replace(self, lost=tuple(loss for loss in self.lost if loss.copy_id not in copy_ids))
 

@@ -54,10 +54,10 @@ def _read_layout(index_directories: Sequence[Path], drive: DriveLocation) -> byt
     if isinstance(drive, DriveUrl):
         try:
             return find_drive_kind(drive).read_layout(drive) or b""
-        except (ConfigError, OSError):
+        except ConfigError, OSError:
             return b""
     try:
         with closing(ReadOnlyIndex(find_index(drive, index_directories))) as index:
             return index.value("layout") or b""
-    except (IndexUnavailableError, UnreadableIndexError, OSError):
+    except IndexUnavailableError, UnreadableIndexError, OSError:
         return read_note(drive, LAYOUT_NOTE)

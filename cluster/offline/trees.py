@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import cached_property, lru_cache
 from itertools import islice, pairwise
 from operator import itemgetter
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from cluster.engine.index.file_format import btree
 from cluster.engine.index.file_format.btree import Cell, Column
@@ -28,8 +28,8 @@ _KEY_TYPES = {
     "ctl": (str,),
 }
 
-Key: TypeAlias = tuple[Any, ...]  # the columns of the primary key; () is below all keys
-_Entry: TypeAlias = tuple[Key, Cell]
+type Key = tuple[Any, ...]  # the columns of the primary key; () is below all keys
+type _Entry = tuple[Key, Cell]
 
 
 class PageBounds(NamedTuple):
@@ -42,7 +42,7 @@ class PageBounds(NamedTuple):
         """Returns whether a key is in the range."""
         return self.low <= key and (self.high is None or key <= self.high)
 
-    def intersect(self, other: "PageBounds") -> "PageBounds":
+    def intersect(self, other: PageBounds) -> PageBounds:
         """Returns the keys that are in both ranges."""
         highs = (high for high in (self.high, other.high) if high is not None)
         return PageBounds(max(self.low, other.low), min(highs, default=None))
@@ -212,5 +212,5 @@ class RawTree:
         """Returns the first `count` columns of a record, or all by default. A malformed record has none."""
         try:
             return list(islice(btree.decode_columns(payload), count))
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             return []

@@ -13,7 +13,7 @@ Several messages mention these terms:
 
 import enum
 from collections.abc import Sequence
-from typing import Annotated, NamedTuple, TypeAlias
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -50,7 +50,7 @@ class RowAt(NamedTuple):
     ballot: Ballot
 
 
-NamedRows: TypeAlias = Annotated[Sequence[RowAt], msgspec.Meta(max_length=1024)]
+type NamedRows = Annotated[Sequence[RowAt], msgspec.Meta(max_length=1024)]
 
 
 class GetBallots(Wire, frozen=True, kw_only=True, tag=9):

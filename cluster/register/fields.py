@@ -1,7 +1,7 @@
 """The types of the fields of register messages, with the bounds that msgspec enforces when it decodes them."""
 
 from collections.abc import Mapping, Sequence
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from msgspec import Meta
 
@@ -16,16 +16,16 @@ MAX_PAGE_ROWS = 10_000
 MAX_POSITIONS = 32  # drives that take part in a register
 _ID = Meta(min_length=16, max_length=16)
 
-WireInt: TypeAlias = Annotated[int, Meta(ge=-1, le=(1 << 63) - 1)]
-WireInts: TypeAlias = Annotated[Sequence[int], Meta(max_length=MAX_PARTITIONS + 1)]
-WireLimit: TypeAlias = Annotated[int, Meta(ge=1, le=MAX_PAGE_ROWS)]
-WirePosition: TypeAlias = Annotated[int, Meta(ge=0, lt=MAX_POSITIONS)]
-WireBytes: TypeAlias = Annotated[bytes, Meta(max_length=1024)]
-WireRow: TypeAlias = Annotated[RowKey, Meta(max_length=MAX_ROW)]
-WireBucket: TypeAlias = Annotated[BucketId, _ID]
-WireBuckets: TypeAlias = Annotated[Sequence[WireBucket], Meta(max_length=MAX_PAGE_ROWS)]
-WireDataId: TypeAlias = Annotated[DataId, _ID]
-WireDataIds: TypeAlias = Annotated[Sequence[WireDataId], Meta(max_length=MAX_PAGE_ROWS)]
-WireBodyId: TypeAlias = Annotated[BodyId, _ID]
-WireBodies: TypeAlias = Mapping[WireBodyId, bytes]
-PackedBallot: TypeAlias = Annotated[bytes, Meta(min_length=BALLOT_BYTES, max_length=BALLOT_BYTES)]
+type WireInt = Annotated[int, Meta(ge=-1, le=(1 << 63) - 1)]
+type WireInts = Annotated[Sequence[int], Meta(max_length=MAX_PARTITIONS + 1)]
+type WireLimit = Annotated[int, Meta(ge=1, le=MAX_PAGE_ROWS)]
+type WirePosition = Annotated[int, Meta(ge=0, lt=MAX_POSITIONS)]
+type WireBytes = Annotated[bytes, Meta(max_length=1024)]
+type WireRow = Annotated[RowKey, Meta(max_length=MAX_ROW)]
+type WireBucket = Annotated[BucketId, _ID]
+type WireBuckets = Annotated[Sequence[WireBucket], Meta(max_length=MAX_PAGE_ROWS)]
+type WireDataId = Annotated[DataId, _ID]
+type WireDataIds = Annotated[Sequence[WireDataId], Meta(max_length=MAX_PAGE_ROWS)]
+type WireBodyId = Annotated[BodyId, _ID]
+type WireBodies = Mapping[WireBodyId, bytes]
+type PackedBallot = Annotated[bytes, Meta(min_length=BALLOT_BYTES, max_length=BALLOT_BYTES)]

@@ -117,7 +117,7 @@ class Holdings:
         self.votes = _is_in_service(drive, roles, layout)
 
     @classmethod
-    def formatted_for(cls, position: int) -> "Holdings":
+    def formatted_for(cls, position: int) -> Holdings:
         """Returns the holdings of a drive that has no layout yet. It votes on all rows, at `position`."""
         roles = [
             Holding(partition, position, DriveRole.VOTER) for partition in (PartitionId(0), SYSTEM)
@@ -127,7 +127,7 @@ class Holdings:
     @classmethod
     def stored(
         cls, drive: DriveId, layout: Layout | None, record: HoldingsRecord | None
-    ) -> "Holdings":
+    ) -> Holdings:
         """Returns the holdings of a drive from what it has stored. `layout` is None if that is unreadable."""
         roles = [] if layout is None else list(_find_roles(layout, drive))
         return cls(drive, roles, layout, record)
@@ -210,7 +210,7 @@ class Holdings:
 
     # -- changes
 
-    def under(self, drive: DriveId, layout: Layout) -> "Holdings":
+    def under(self, drive: DriveId, layout: Layout) -> Holdings:
         """Returns the holdings after the drive has stored a layout, which may be many epochs ahead of its last one.
 
         A partition becomes stale unless the drive has had a role in it without interruption since its last layout. One
@@ -255,7 +255,7 @@ class Holdings:
         floor_ms = max([self.layout.floor_ms, *floors])
         return floor_at(floor_ms) if floor_ms else BALLOT_ZERO
 
-    def after_cleanup(self, begun: "Holdings", deleted: Collection[PartitionId]) -> "Holdings":
+    def after_cleanup(self, begun: Holdings, deleted: Collection[PartitionId]) -> Holdings:
         """Returns the holdings after a pass over all rows, which has renewed their tags and deleted stale partitions.
 
         `begun` are the holdings at the start of the pass, and `deleted` are partitions under its mask. They may have

@@ -16,7 +16,7 @@ cluster.register.anti_entropy, and the unions Request and Reply below list all o
 import enum
 import functools
 from collections.abc import Callable, Mapping, Sequence
-from typing import Self, TypeAlias
+from typing import Self
 
 import msgspec
 
@@ -401,9 +401,9 @@ Reply = (
     | Failed
 )
 
-ReplyTo: TypeAlias = Callable[[Reply], None]  # called with the reply, on the Trio thread
+type ReplyTo = Callable[[Reply], None]  # called with the reply, on the Trio thread
 # Says that the result of a read is no longer wanted. If the read has not begun, it is dropped and fails with WITHDRAWN.
-Withdraw: TypeAlias = Callable[[], None]
+type Withdraw = Callable[[], None]
 WITHDRAWN = "the read was withdrawn"
 
 

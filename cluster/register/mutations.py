@@ -5,8 +5,6 @@ state and the ballot, so that a commit can be retried. Refusals are values rathe
 may first have to ensure that an earlier attempt can no longer take effect.
 """
 
-from typing import TypeAlias
-
 import msgspec
 from msgspec.structs import replace
 
@@ -114,7 +112,7 @@ class BelowUploadLimit(_Data, frozen=True):
     """Requires that the key has fewer than MAX_UPLOADS open uploads. Every write of the key carries all of them."""
 
 
-Precondition: TypeAlias = (
+type Precondition = (
     Absent
     | Present
     | ETagIn
@@ -220,7 +218,7 @@ class CompleteUpload(_Data, frozen=True):
     insertion: Insertion | None = None
 
 
-Mutation: TypeAlias = (
+type Mutation = (
     PutVersion
     | DeleteVersion
     | NoteDeletion

@@ -12,7 +12,6 @@ sets of drives are plain bitmaps, with bit i for index i, and PositionSet is use
 """
 
 from collections.abc import Mapping
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -128,10 +127,8 @@ class TooOld(msgspec.Struct, frozen=True):
     """The age rule refused the operation, which has no effect."""
 
 
-Outcome: TypeAlias = Committed | Declined | Unknown | BucketFenced | TooOld
-Step: TypeAlias = (
-    Send | Retry | LayoutChanged | Committed | Declined | Unknown | BucketFenced | TooOld
-)
+type Outcome = Committed | Declined | Unknown | BucketFenced | TooOld
+type Step = Send | Retry | LayoutChanged | Committed | Declined | Unknown | BucketFenced | TooOld
 
 
 class Proposer:

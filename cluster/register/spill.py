@@ -26,7 +26,6 @@ replace it.
 """
 
 from collections.abc import Sequence
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -73,7 +72,7 @@ class CloseSpill(msgspec.Struct, frozen=True, kw_only=True):
     empty: bool = False
 
 
-SpillMutation: TypeAlias = MoveVersions | FillSpill | CloseSpill
+SpillMutation = MoveVersions | FillSpill | CloseSpill
 
 
 def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyState | None:

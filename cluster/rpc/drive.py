@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import trio
 
@@ -32,7 +32,6 @@ from cluster.rpc.transfers import WRITE_SECONDS, as_drive_error, store_small_sha
 from cluster.transport.base import PeerDownError, StreamBrokenError
 
 _FAILURE_SECONDS = 1.0  # time to wait for the peer's reason for ending a stage
-_ReplyT = TypeVar("_ReplyT", rpc.Stored, rpc.Blocks, rpc.Digests, rpc.Size, rpc.Status)
 
 
 class RemoteDrive:
@@ -148,7 +147,9 @@ class RemoteDrive:
             missing_shards=None,
         )
 
-    async def _ask(self, request: rpc.NodeRequest, kind: type[_ReplyT]) -> _ReplyT:
+    async def _ask[ReplyT: (rpc.Stored, rpc.Blocks, rpc.Digests, rpc.Size, rpc.Status)](
+        self, request: rpc.NodeRequest, kind: type[ReplyT]
+    ) -> ReplyT:
         """Sends a request, and returns its reply, which must be of the class `kind`. Raises DriveError."""
         try:
             reply = await self._node.ask(request)
@@ -157,9 +158,9 @@ class RemoteDrive:
         return _check_reply(self._node, self._drive_id, reply, kind)
 
 
-def _check_reply(
-    node: RemoteNode, drive: DriveId, reply: rpc.NodeReply | rpc.ShardResult, kind: type[_ReplyT]
-) -> _ReplyT:
+def _check_reply[ReplyT: (rpc.Stored, rpc.Blocks, rpc.Digests, rpc.Size, rpc.Status)](
+    node: RemoteNode, drive: DriveId, reply: rpc.NodeReply | rpc.ShardResult, kind: type[ReplyT]
+) -> ReplyT:
     """Returns the reply if it has the expected type, or raises DriveError. Also records the drive's state."""
     if isinstance(reply, rpc.DriveFailure):
         node.set_state(drive, reply.state)

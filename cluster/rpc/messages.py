@@ -309,7 +309,7 @@ class StageFlush(Wire, frozen=True, tag=3):
 class ShardStored(Wire, frozen=True, tag=50):
     """The shard of a StoreShard is durable, unless there is a failure."""
 
-    failure: "DriveFailure | None" = None
+    failure: DriveFailure | None = None
 
 
 class Answer(Wire, frozen=True):

@@ -102,7 +102,7 @@ class RemoteNode:
         me: CallerIdentity,
         clock: HybridClock,
         runtime: Runtime,
-        numbers: "count[int]",
+        numbers: count[int],
         settings: PeerSettings | None = None,
     ) -> None:
         """`numbers` generates the RPC numbers, and must be shared by all clients for this peer in this process."""

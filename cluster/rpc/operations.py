@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import attrs
 
@@ -13,9 +13,9 @@ from cluster.register.messages import WITHDRAWN, Accept, Failed, Learn, Query, R
 from cluster.rpc import messages as rpc
 from cluster.rpc.register_codec import check_row_keys, fit_bounds
 
-StreamRequest: TypeAlias = Request | rpc.StoreShard | rpc.WithdrawRead
+type StreamRequest = Request | rpc.StoreShard | rpc.WithdrawRead
 # Gets a Reply, or else ShardStored if the request is a StoreShard.
-OnAnswer: TypeAlias = Callable[[Any], None]
+type OnAnswer = Callable[[Any], None]
 _CACHED_SECONDS = 0.02  # the answer to a younger Query is probably on its way
 
 

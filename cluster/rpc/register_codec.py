@@ -1,7 +1,5 @@
 """What the types of register messages cannot express: valid row keys, and ranges and pages that fit the wire."""
 
-from typing import TypeVar
-
 from msgspec.structs import replace
 
 from cluster.base.ids import RowKey
@@ -21,7 +19,6 @@ from cluster.register.messages import Page, Scan, ScanUploads
 
 _PART_ROW_BYTES = 16 + 1 + 16 + 2
 _WITH_BOUNDS = {Scan, ScanUploads, Sync, ListMissing, ListHints, ListRows, Page, SyncPage, RowPage}
-_MessageT = TypeVar("_MessageT", bound=Wire)
 
 
 def check_row_keys(message: Wire) -> None:
@@ -48,7 +45,7 @@ def _check_row(row: RowKey) -> None:
         raise WireError("invalid row key")
 
 
-def fit_bounds(message: _MessageT) -> _MessageT:
+def fit_bounds[MessageT: Wire](message: MessageT) -> MessageT:
     """Returns the message with bounds of at most MAX_ROW bytes, which divide the rows exactly as its own do.
 
     A client's prefix or marker can be longer, and so is the position after a row of the maximum length. A peer would

@@ -72,7 +72,7 @@ def convert_spare(spare: Path) -> Testimony:
     try:
         drives = (spare / _SPARE_NOTE).read_text().split()
         return Testimony(fates={bytes.fromhex(drive): _GIVEN_UP for drive in drives})
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return NO_TESTIMONY
 
 

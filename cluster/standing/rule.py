@@ -55,7 +55,7 @@ class Testimony(msgspec.Struct, frozen=True):
         """Returns the generation of a drive's fate, or 0."""
         return self.fates[drive].generation if drive in self.fates else 0
 
-    def with_fate(self, drive: DriveId, cause: FateCause) -> "Testimony":
+    def with_fate(self, drive: DriveId, cause: FateCause) -> Testimony:
         """Ends a drive, or takes it back. The first ending stays, and only an ended drive can be taken back."""
         has_ended = self.find_ending(drive) is not None
         if has_ended != (cause is FateCause.TAKEN_BACK):

@@ -218,7 +218,7 @@ def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "
         else:
             wanted = _fingerprint_key(state.read_key())
         held = read_intact_authority(state)
-    except (OSError, SealedError, ConfigError):
+    except OSError, SealedError, ConfigError:
         return "none"
     # The note names no authority if the backup had no intact one.
     if held is not None and _AUTHORITY_LINE in noted and _fingerprint_authority(held) not in noted:

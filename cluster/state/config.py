@@ -592,7 +592,7 @@ def _flatten(tables: Mapping[str, Any]) -> dict[str, Any]:
     return flat
 
 
-def _convert(field: "attrs.Attribute[Any]", value: Any, *, strict: bool = True) -> Any:
+def _convert(field: attrs.Attribute[Any], value: Any, *, strict: bool = True) -> Any:
     """Converts a value to the type of a setting, and checks its bounds.
 
     Without `strict`, numbers and booleans may be given as text. Raises ConfigError, which names the setting and says
@@ -611,7 +611,7 @@ def _convert(field: "attrs.Attribute[Any]", value: Any, *, strict: bool = True) 
         raise ConfigError(f"{name} must be {accepted_values(field)}{given}") from None
 
 
-def accepted_values(field: "attrs.Attribute[Any]") -> str:
+def accepted_values(field: attrs.Attribute[Any]) -> str:
     """Describes the values that a field of Config accepts, such as "a number from 0 to 1"."""
     kind: Any = field.type
     if get_origin(kind) is Literal:

@@ -277,7 +277,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
         try:
             fields = json.loads(read_mirrored(self.path / CREDENTIALS_FILE))
             return self.read_key(), KeyPair(**fields)
-        except (OSError, ValueError, TypeError, SealedError):
+        except OSError, ValueError, TypeError, SealedError:
             return None
 
     def write_credentials(self, pair: KeyPair) -> None:

@@ -62,7 +62,7 @@ def read_fork_identity(path: Path) -> ForkIdentity:
         is_known = fields["what"] == _KIND and identity.ancestors
         if is_known and identity.authority.is_intact and identity.authority.is_of(identity.cluster):
             return identity
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         pass
     raise ConfigError(
         f"{path} is not the identity of a fork: name the file that `storectl cluster fork --write-identity` has written"

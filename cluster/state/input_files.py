@@ -7,7 +7,7 @@ import re
 import unicodedata
 from contextlib import nullcontext
 from pathlib import Path
-from typing import IO, TypeAlias
+from typing import IO
 
 from cluster.base.errors import ConfigError
 from cluster.base.strict_json import parse_json
@@ -28,7 +28,7 @@ _NAMES = {
 _LOOKALIKE = re.compile("[\xa0\u2000-\u200b\u2018-\u201f\u202f\u3000\ufeff]")
 TYPOGRAPHIC_QUOTES = re.compile("[\u2018-\u201f].*[\u2018-\u201f]")  # and what they enclose
 
-InputFile: TypeAlias = Path | IO[bytes]
+type InputFile = Path | IO[bytes]
 
 
 def read_bytes(file: InputFile, most_bytes: int = MAX_TEXT_BYTES) -> bytes:

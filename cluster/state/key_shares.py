@@ -14,7 +14,6 @@ from functools import partial
 from itertools import compress
 from pathlib import Path
 from random import Random
-from typing import TypeVar
 
 import crc32c
 import msgspec
@@ -28,7 +27,6 @@ KEY_SHARE_FILE = "key-share"
 _NEXT_SHARE_FILE = "key-share.next"
 _DRIVE_SECONDS = 5.0  # timeout per drive, so that a hung disk does not block the start
 _HALVES = (slice(0, 16), slice(16, 32))
-_T = TypeVar("_T")
 
 
 class _Share(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,7 +38,7 @@ class _Share(msgspec.Struct, frozen=True, kw_only=True):
     share: bytes
     checksum: int = 0  # CRC32C of the JSON with 0 in this field
 
-    def with_checksum(self) -> "_Share":
+    def with_checksum(self) -> _Share:
         """Returns the share with its checksum computed from the other fields."""
         checksum = crc32c.crc32c(msgspec.json.encode(replace(self, checksum=0)))
         return replace(self, checksum=checksum)
@@ -192,9 +190,11 @@ class KeyShares(msgspec.Struct, frozen=True):
         return await remove_shares(self.find_directories())
 
 
-async def on_all_drives(directories: Sequence[Path], work: Callable[[Path], _T]) -> list[_T | None]:
+async def on_all_drives[T](
+    directories: Sequence[Path], work: Callable[[Path], T]
+) -> list[T | None]:
     """Calls `work` for all directories in parallel threads. A call that times out or raises OSError yields None."""
-    results: list[_T | None] = [None] * len(directories)
+    results: list[T | None] = [None] * len(directories)
 
     async def run(number: int, directory: Path) -> None:
         with suppress(OSError), trio.move_on_after(_DRIVE_SECONDS):

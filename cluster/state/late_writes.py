@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -13,7 +12,6 @@ from cluster.state.mirror import remove_mirrored, write_mirrored
 
 WRITE_RETRY_SECONDS = 5.0
 _WRITE_SECONDS = 2.0
-_T = TypeVar("_T")
 
 
 class StateFileNotStored(msgspec.Struct, frozen=True):
@@ -72,12 +70,12 @@ class StateFile:
             self._replaces = None
 
 
-async def write_eventually(
+async def write_eventually[T](
     path: Path,
-    write: Callable[[], Awaitable[_T]],
+    write: Callable[[], Awaitable[T]],
     emit: Emit,
     on_delay: Callable[[], object] = lambda: None,
-) -> _T:
+) -> T:
     """Calls `write` until it succeeds, and `on_delay` at its first failure. Other errors than a disk's propagate."""
     is_reported = False
     while True:

@@ -3,7 +3,6 @@
 import re
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TypeAlias
 
 import attrs
 
@@ -35,7 +34,7 @@ class DriveUrl:
         return self.name.partition(":")[0]
 
 
-DriveLocation: TypeAlias = Path | DriveUrl
+type DriveLocation = Path | DriveUrl
 
 
 def is_url(text: str) -> bool:

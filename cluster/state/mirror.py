@@ -176,7 +176,7 @@ def _is_garbage(path: Path, data: bytes) -> bool:
         if path.name == _BINARY:
             return not isinstance(_MESSAGE_PACK.decode(data), dict)
         return _CONTROL_CHARACTER.search(data.decode()) is not None
-    except (ValueError, TypeError, RecursionError, msgspec.DecodeError):
+    except ValueError, TypeError, RecursionError, msgspec.DecodeError:
         return True
 
 

@@ -58,7 +58,7 @@ class Tolerance(msgspec.Struct, frozen=True):
         """The same for zones."""
         return min(self.read_zones, self.write_zones)
 
-    def falls_below(self, *others: "Tolerance") -> bool:
+    def falls_below(self, *others: Tolerance) -> bool:
         """Returns whether any of its numbers is lower than that number is in all of the others."""
         return weakest(self, *others) != weakest(*others)
 

@@ -54,7 +54,7 @@ class Claimant(msgspec.Struct, frozen=True):
     host: str  # from which it has connected
     is_at_address: bool  # whether it answers at the node's address
 
-    def displaces(self, other: "Claimant") -> bool:
+    def displaces(self, other: Claimant) -> bool:
         """Returns whether the connections of `other`, which was accepted as the same node before, must end.
 
         They must if it is another process. A cloned machine has the same process id, so they must also end if the two

@@ -4,7 +4,7 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import Literal, TypeVar
+from typing import Literal
 
 import trio
 from trio.abc import Stream
@@ -45,7 +45,6 @@ _INQUIRER = 2  # as Hello.gateway, so that the peer sends no RPCs; those of gate
 _NO_LOOKUP = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
 _INVALID_NODE = NodeId(0)  # never assigned to a node
 Preference = Literal["auto", "quic", "tcp"]
-_T = TypeVar("_T")
 _Dial = Callable[[Hello, str, OnStream], Awaitable[MuxLink]]
 
 
@@ -250,7 +249,7 @@ async def is_running_at(keyring: Keyring, address: str) -> bool:
     return is_found
 
 
-async def _reach(connect: Callable[[str, int], Awaitable[_T]], host: str, port: int) -> _T:
+async def _reach[T](connect: Callable[[str, int], Awaitable[T]], host: str, port: int) -> T:
     """Calls `connect`, and raises PeerDownError if the address does not answer in time."""
     async with move_on_after_waiting(DIAL_SECONDS):
         return await connect(host, port)

@@ -1,17 +1,15 @@
 """Shares a fixed number of connection slots fairly among the addresses of unauthenticated clients. Pure."""
 
 from collections.abc import Callable, Hashable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from cluster.base.listening import address_group
 
 MAX_HANDSHAKES: Final = 256  # concurrent handshakes over TCP, and on each UDP socket
 _SHARES: Final = 4
 
-_Holder = TypeVar("_Holder", bound=Hashable)
 
-
-class FairSlots(Generic[_Holder]):
+class FairSlots[Holder: Hashable]:
     """A limit on concurrent connections, of which one address (or one IPv6 /64) may hold at most a quarter.
 
     When all slots are taken, a new connection evicts the oldest one of the address that holds the most, provided that
@@ -19,11 +17,11 @@ class FairSlots(Generic[_Holder]):
     come from.
     """
 
-    def __init__(self, total: int, evict: Callable[[_Holder], object]) -> None:
+    def __init__(self, total: int, evict: Callable[[Holder], object]) -> None:
         """`evict` must end the connection of a holder that has lost its slot."""
         self._total = total
         self._evict = evict
-        self._groups: dict[_Holder, Hashable] = {}  # oldest first
+        self._groups: dict[Holder, Hashable] = {}  # oldest first
         self._held: dict[Hashable, int] = {}
 
     def __len__(self) -> int:
@@ -36,7 +34,7 @@ class FairSlots(Generic[_Holder]):
             return False
         return len(self) < self._total or held < max(self._held.values())
 
-    def acquire(self, host: str, holder: _Holder) -> None:
+    def acquire(self, host: str, holder: Holder) -> None:
         """Takes a slot for a client that `admits` has just allowed. If none is free, it evicts another holder."""
         if len(self) >= self._total:
             victim = max(self._groups, key=lambda other: self._held[self._groups[other]])
@@ -45,7 +43,7 @@ class FairSlots(Generic[_Holder]):
         group = self._groups[holder] = address_group(host)
         self._held[group] = self._held.get(group, 0) + 1
 
-    def release(self, holder: _Holder) -> None:
+    def release(self, holder: Holder) -> None:
         """Frees the holder's slot, if it still has one."""
         group = self._groups.pop(holder, None)
         if group is not None:

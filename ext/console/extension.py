@@ -15,7 +15,7 @@ def setup_console() -> Extension:
     return Extension(routes=_routes)
 
 
-def _routes(_: AdminSite) -> Sequence["BaseRoute"]:
+def _routes(_: AdminSite) -> Sequence[BaseRoute]:
     from ext.console.files import console_routes  # noqa: PLC0415 - it imports Starlette
     from ext.console.manual import manual_route  # noqa: PLC0415 - likewise
 

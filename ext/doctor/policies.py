@@ -26,7 +26,7 @@ async def check_policies(node: Node, actions: Sequence[str]) -> list[CheckResult
         with trio.fail_after(_READ_SECONDS):
             checks = await _collect(node, actions)
             of_buckets = await _check_buckets(node, actions)
-    except (ClusterError, trio.TooSlowError):
+    except ClusterError, trio.TooSlowError:
         return [CheckResult("policies", "warning", "they cannot be read now, and were not checked")]
     problems = await offload(partial(_list_problems, checks)) + of_buckets
     more = len(problems) - _MAX_FINDINGS

@@ -1,7 +1,7 @@
 """What the handlers of IAM's actions work with: an authorized call, and the entries of the table of actions."""
 
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 import attrs
 import msgspec
@@ -16,9 +16,7 @@ from ext.iam.parameters import IamParameters
 from ext.site import S3PortSite, WebCaller
 from s3.query_protocol import QueryError
 
-_T = TypeVar("_T")
 IamEntity = User | UserGroup | Role | Policy
-_E = TypeVar("_E", bound=IamEntity)
 IAM_NOUNS: dict[type, str] = {
     User: "User",
     UserGroup: "Group",
@@ -47,7 +45,7 @@ class IamAction:
         parameters: The names of those that it supports, separated by spaces.
     """
 
-    handler: Callable[["IamCall"], Awaitable[str | None]]
+    handler: Callable[[IamCall], Awaitable[str | None]]
     needs: tuple[type[AdminRequest[Any]], ...]
     parameters: str = ""
 
@@ -66,7 +64,7 @@ class IamCall:
         """The records of the store. Handlers only read them, and make all changes with `run`."""
         return self._site.core.directory
 
-    async def run(self, request: AdminRequest[_T], *, if_refused: str = "") -> _T:
+    async def run[T](self, request: AdminRequest[T], *, if_refused: str = "") -> T:
         """Executes an admin operation. `if_refused` is the code of a conflict, to use for its status 400."""
         assert type(request) in self._action.needs
         try:
@@ -79,7 +77,7 @@ class IamCall:
             code = _CODES.get(error.status, "ServiceFailure")
             raise QueryError(code, str(error), error.status) from error
 
-    async def read(self, kind: type[_E], name: str) -> _E | None:
+    async def read[E: IamEntity](self, kind: type[E], name: str) -> E | None:
         """Returns a record, or None if it is missing or belongs to another account."""
         stored = await read_record(self.directory.editor.registers, register_of(kind, name), kind)
         if stored is None:
@@ -91,7 +89,7 @@ class IamCall:
         """Returns whether a record is in the caller's account. Groups and policies belong to no account."""
         return not isinstance(record, User | Role) or record.account == self.caller.identity.owner
 
-    async def find(self, kind: type[_E]) -> _E:
+    async def find[E: IamEntity](self, kind: type[E]) -> E:
         """Returns the user, group or role that the parameter UserName, GroupName or RoleName names."""
         return await self._find(kind, self.given.name(f"{IAM_NOUNS[kind]}Name"))
 
@@ -101,12 +99,12 @@ class IamCall:
             return await self._find(User, self.caller.identity.user)
         return await self.find(User)
 
-    async def _find(self, kind: type[_E], name: str) -> _E:
+    async def _find[E: IamEntity](self, kind: type[E], name: str) -> E:
         if (record := await self.read(kind, name)) is None:
             raise no_such_entity(f"{IAM_NOUNS[kind].lower()}: {name}")
         return record
 
-    async def names(self, kind: type[_E]) -> list[str]:
+    async def names[E: IamEntity](self, kind: type[E]) -> list[str]:
         """Lists the names of all records of a kind, in any account."""
         prefix = register_of(kind, "")
         register_names = await list_names(self.directory.editor.registers, prefix)
@@ -116,8 +114,8 @@ class IamCall:
         """Returns whether the parameter PathPrefix selects a record."""
         return record.details.path.startswith(self.given.optional("PathPrefix") or "/")
 
-    async def list_records(
-        self, list_name: str, kind: type[_E], describe: Callable[[_E], Awaitable[str]]
+    async def list_records[E: IamEntity](
+        self, list_name: str, kind: type[E], describe: Callable[[E], Awaitable[str]]
     ) -> str:
         """Returns a page of the records that PathPrefix selects, without those that `describe` leaves empty."""
 

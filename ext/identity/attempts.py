@@ -1,7 +1,5 @@
 """Limits the failed attempts to sign in at one node, by the generic cell rate algorithm (ITU-T I.371)."""
 
-from typing import TypeVar
-
 from cluster.base.listening import address_group
 from s3.http.rate_limits import RateTable
 
@@ -9,7 +7,6 @@ SECONDS_PER_ATTEMPT = 30.0  # once a burst is used up
 ADDRESS_BURST = 10
 NAME_BURST = 20
 _MAX_PAIRS = 4096
-_T = TypeVar("_T")
 
 
 class SignInAttempts:
@@ -71,7 +68,7 @@ def _pair(name: str, address: str) -> int:
     return hash((name, address_group(address)))
 
 
-def _put_last(table: dict[int, _T], pair: int, value: _T) -> None:
+def _put_last[T](table: dict[int, T], pair: int, value: T) -> None:
     table.pop(pair, None)
     table[pair] = value
     if len(table) > _MAX_PAIRS:

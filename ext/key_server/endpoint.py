@@ -3,7 +3,6 @@
 import json
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeVar
 
 import httpx2
 import msgspec
@@ -18,7 +17,6 @@ from cluster.state.pem_files import read_authorities
 
 REQUEST_SECONDS = 5.0
 _MAX_ANSWER_BYTES = 64 * 1024
-_T = TypeVar("_T")
 
 
 class KeyServerEndpoint:
@@ -42,12 +40,12 @@ class KeyServerEndpoint:
         pem = read_authorities(Path(ca_file)) if ca_file else ""
         self._tls = trust_authorities(pem)
 
-    async def post(self, path: str, headers: Mapping[str, str], body: bytes, kind: type[_T]) -> _T:
+    async def post[T](self, path: str, headers: Mapping[str, str], body: bytes, kind: type[T]) -> T:
         """Returns the decoded answer to a request. Raises KeyServerError."""
         answer = await self.send(path, headers, body)
         try:
             return msgspec.json.decode(answer, type=kind)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise KeyServerError(f"{self.url}{path} does not answer like a key server") from None
 
     async def send(self, path: str, headers: Mapping[str, str], body: bytes) -> bytearray:
@@ -88,7 +86,7 @@ def _reason(answer: bytes | bytearray) -> str:
             *fields.get("errors", ()),
             *(fields.get(name) for name in ("__type", "message", "Message")),
         ]
-    except (ValueError, AttributeError, TypeError, RecursionError):
+    except ValueError, AttributeError, TypeError, RecursionError:
         return ""
     words = " ".join(str(part) for part in parts if part).split()
     return f": {' '.join(words):.200}" if words else ""

@@ -3,7 +3,6 @@
 import hashlib
 from collections.abc import Mapping
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -15,7 +14,6 @@ from ext.key_server.endpoint import REQUEST_SECONDS, KeyServerEndpoint
 from ext.key_server.settings import KmsSettings
 
 _CONTEXT = {"storectl": "master-key"}  # a key policy can require it
-_T = TypeVar("_T")
 
 
 class _Encrypted(msgspec.Struct, rename="pascal"):
@@ -42,7 +40,7 @@ class KmsServer:
         """See KeyServer."""
         return (await self._call("Decrypt", {"CiphertextBlob": wrapped}, _Decrypted)).plaintext
 
-    async def _call(self, action: str, fields: Mapping[str, bytes], kind: type[_T]) -> _T:
+    async def _call[T](self, action: str, fields: Mapping[str, bytes], kind: type[T]) -> T:
         request = {"KeyId": self._settings.key_id, "EncryptionContext": _CONTEXT, **fields}
         body = msgspec.json.encode(request)
         sign = partial(self._sign, action, body)

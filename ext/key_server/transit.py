@@ -7,7 +7,6 @@ revokes that token afterwards, because by default it would last 32 days, even af
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Generic, TypeVar
 from urllib.parse import quote
 
 import msgspec
@@ -21,11 +20,9 @@ from cluster.state.input_files import (
 from ext.key_server.endpoint import KeyServerEndpoint
 from ext.key_server.settings import TransitSettings
 
-_T = TypeVar("_T")
 
-
-class _Answer(msgspec.Struct, Generic[_T]):
-    data: _T
+class _Answer[T](msgspec.Struct):
+    data: T
 
 
 class _Encrypted(msgspec.Struct):
@@ -69,7 +66,7 @@ class TransitServer:
         request = {"ciphertext": wrapped.decode(errors="replace")}
         return (await self._use("decrypt", request, _Answer[_Decrypted])).data.plaintext
 
-    async def _use(self, verb: str, request: Mapping[str, object], kind: type[_T]) -> _T:
+    async def _use[T](self, verb: str, request: Mapping[str, object], kind: type[T]) -> T:
         settings = self._settings
         path = f"{settings.mount}/{verb}/{settings.key}"
         if settings.token_file:
@@ -97,9 +94,9 @@ class TransitServer:
         path = f"auth/{settings.auth_mount or method}/login"
         return (await self._post(path, "", request, _SignedIn)).auth.client_token
 
-    async def _post(
-        self, path: str, token: str, request: Mapping[str, object], kind: type[_T]
-    ) -> _T:
+    async def _post[T](
+        self, path: str, token: str, request: Mapping[str, object], kind: type[T]
+    ) -> T:
         body = msgspec.json.encode(request)
         return await self._endpoint.post(f"/v1/{quote(path)}", self._headers(token), body, kind)
 

@@ -5,7 +5,6 @@ import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TypeVar
 
 import attrs
 import httpx2
@@ -18,7 +17,6 @@ from cluster.base.tls_client import describe_failure
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _REQUEST_SECONDS = 10.0
 _IDLE_SECONDS = 60.0
-_T = TypeVar("_T")
 
 
 class KubernetesError(Exception):
@@ -41,7 +39,7 @@ class KubernetesClient:
     _server_name: str
     namespace: str
 
-    async def get(self, path: str, kind: type[_T]) -> _T:
+    async def get[T](self, path: str, kind: type[T]) -> T:
         """Returns an object."""
         return await self._send("GET", path, b"", kind)
 
@@ -49,7 +47,7 @@ class KubernetesClient:
         """Applies a JSON merge patch (RFC 7386)."""
         await self._send("PATCH", path, msgspec.json.encode(changes), msgspec.Raw)
 
-    async def _send(self, method: str, path: str, body: bytes, kind: type[_T]) -> _T:
+    async def _send[T](self, method: str, path: str, body: bytes, kind: type[T]) -> T:
         try:
             with trio.fail_after(_REQUEST_SECONDS):
                 token = await trio.Path(_ACCOUNT, "token").read_text()  # the kubelet renews it

@@ -2,12 +2,11 @@
 
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import TypeAlias
 
 from cluster.layout.members import NodeEntry
 from ext.kubernetes.pods import Pod
 
-Machine: TypeAlias = tuple[str, ...]  # the names of the pods whose nodes have the same node.machine
+type Machine = tuple[str, ...]  # the names of the pods whose nodes have the same node.machine
 
 
 def group_by_machine(names: Sequence[str], members: Sequence[NodeEntry]) -> list[Machine]:

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import attrs
 import msgspec
@@ -12,7 +12,7 @@ from ext.kubernetes.client import KubernetesClient, KubernetesError
 
 # A pod without a permit cannot be evicted. If all pods have "in-turn" and are ready, any one of them can. "alone" takes
 # a pod out of all budgets, so only the pods of one machine may have it, and only while no other has a permit.
-Permit: TypeAlias = Literal["in-turn", "alone"]
+type Permit = Literal["in-turn", "alone"]
 
 # An annotation whose only purpose is to change its object.
 CHECKED_VERSION = "storectl/checked-version"

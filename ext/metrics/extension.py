@@ -38,7 +38,7 @@ def setup_metrics() -> Extension:
     )
 
 
-def _make_routes(site: AdminSite) -> Sequence["BaseRoute"]:
+def _make_routes(site: AdminSite) -> Sequence[BaseRoute]:
     from ext.metrics.endpoint import metrics_route  # noqa: PLC0415 - slow to load
 
     return [metrics_route(site)]

@@ -51,7 +51,7 @@ class SizeHistory(msgspec.Struct, frozen=True, array_like=True):
         last = self.days[-1]
         return last.objects == new.objects and last.bytes == new.bytes
 
-    def with_day(self, new: DailySize) -> "SizeHistory":
+    def with_day(self, new: DailySize) -> SizeHistory:
         """Returns the history with this measurement in place of an earlier one of the same day.
 
         Old days are dropped by their number and not by their date, so that a wrong clock cannot erase the history.

@@ -9,7 +9,7 @@ from array import array
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from cluster.admin.api.traffic import TrafficRates
 from cluster.base.meters import estimate_quantile
@@ -17,7 +17,7 @@ from ext.metrics.processes import CPU_SECONDS, STORAGE_CPU_SECONDS, Readings
 from ext.metrics.requests import S3_FIRST_BYTE, S3_RECEIVED, S3_REQUESTS, S3_SENT
 
 # The numbers at the following indexes, and then the counts of the buckets of S3_FIRST_BYTE.
-Tally: TypeAlias = Sequence[float]
+type Tally = Sequence[float]
 _REQUESTS, _CLIENT_ERRORS, _SERVER_ERRORS, _RECEIVED, _SENT, _LATENCY = range(6)
 NO_TRAFFIC: Tally = (0.0,) * (_LATENCY + len(S3_FIRST_BYTE.bounds) + 1)
 

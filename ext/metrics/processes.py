@@ -5,7 +5,6 @@ import os
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeAlias
 
 import msgspec
 import trio
@@ -22,7 +21,7 @@ from cluster.node.coordinator import Coordinator
 from cluster.node.core import Core
 from cluster.node.queries import ProcessQuery
 
-Readings: TypeAlias = dict[str, dict[LabelValues, Numbers]]  # by the name of the meter
+type Readings = dict[str, dict[LabelValues, Numbers]]  # by the name of the meter
 
 CPU_SECONDS = CounterMeter(
     "process_cpu_seconds_total", "The user and system CPU time of the node's processes."

@@ -5,7 +5,6 @@ Every node reports its own view of the cluster, but only its own drives.
 
 import platform
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TypeAlias, TypeVar
 
 from cryptography import x509
 
@@ -21,11 +20,9 @@ from cluster.layout.forks import OUTBOUND_WORK
 from cluster.node.restored_copy import find_journal_problem
 from cluster.node.running import Node
 
-_T = TypeVar("_T")
-
-Sample: TypeAlias = tuple[Meter, LabelValues, float]
+type Sample = tuple[Meter, LabelValues, float]
 # A measure returns None if its value is unknown, and then has no sample.
-Measures: TypeAlias = Mapping[Meter, Callable[[_T], float | None]]
+type Measures[T] = Mapping[Meter, Callable[[T], float | None]]
 
 _OUT_OF_SERVICE = {"lost", *(state.value for state in DriveState if state not in ANSWERING)}
 _DRIVE = ("drive", "path")
@@ -354,7 +351,7 @@ _ROUND_TRIP = GaugeMeter(
 )
 
 
-def measure(measures: Measures[_T], subject: _T, *labels: str) -> Iterator[Sample]:
+def measure[T](measures: Measures[T], subject: T, *labels: str) -> Iterator[Sample]:
     """Yields a sample for each measure whose value is known."""
     for meter, read in measures.items():
         if (value := read(subject)) is not None:

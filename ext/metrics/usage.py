@@ -1,7 +1,6 @@
 """Derives gauges from the usage of buckets. They describe the whole cluster, so every node reports the same values."""
 
 from collections.abc import Iterator, Sequence
-from typing import TypeAlias
 
 from cluster.base.meters import GaugeMeter
 from cluster.node.running import Node
@@ -11,7 +10,7 @@ from cluster.register.counts import Counts
 from ext.metrics.requests import MAX_LABELLED_BUCKETS
 from ext.metrics.status import Measures, Sample, measure
 
-BucketCounts: TypeAlias = Sequence[tuple[BucketSummary, Counts]]
+type BucketCounts = Sequence[tuple[BucketSummary, Counts]]
 
 _OF_STORE: Measures[BucketCounts] = {
     GaugeMeter("cluster_buckets", "The number of buckets."): len,

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import attrs
 import msgspec
@@ -12,7 +12,6 @@ from cluster.admin.api.iam import LAST_EXPIRY_MS
 from cluster.admin.encoding import decode_admin_request
 from ext.site import S3PortSite, WebCaller
 
-_T = TypeVar("_T")
 # Fields that restrict nothing. The Java SDK sends the last two with a new user, and MinIO ignores them.
 _DESCRIPTIVE = frozenset({"comment", "description", "name", "newComment", "memberOf", "policyName"})
 
@@ -49,7 +48,7 @@ class MinioCall:
     body: bytes
     received: datetime
 
-    async def run(self, request: AdminRequest[_T], *, if_missing: Missing | None = None) -> _T:
+    async def run[T](self, request: AdminRequest[T], *, if_missing: Missing | None = None) -> T:
         """Executes an admin operation if the caller may. `if_missing` is MinIO's error for its status 404."""
         if refusal := self.caller.refusal_of(type(request)):
             raise AdminError(403, refusal)
@@ -85,7 +84,7 @@ class MinioCall:
             raise AdminError(400, f"the parameter {name} must be given once")
         return values[0]
 
-    def decode(self, kind: type[_T]) -> _T:
+    def decode[T](self, kind: type[T]) -> T:
         """Decodes the body as JSON. An unknown field of a MinioBody must be empty, since it may be a restriction."""
         try:
             decoded = msgspec.json.decode(self.body, type=kind)

@@ -8,12 +8,14 @@ import mimetypes
 _OFFICE = "application/vnd.openxmlformats-officedocument"
 _OPEN_DOCUMENT = "application/vnd.oasis.opendocument"
 _UNREGISTERED, _REGISTERED = mimetypes.MimeTypes().types_map
-# MinIO's answers for the common endings that Python 3.11 lacks, or for which it has another type.
+# MinIO's answers for the common endings that Python lacks, or for which it has another type.
 MINIO_CONTENT_TYPES = {
     ".3gp": "video/3gpp",
     ".7z": "application/x-7z-compressed",
     ".aac": "audio/x-aac",
+    ".ai": "application/postscript",
     ".apk": "application/vnd.android.package-archive",
+    ".avi": "video/x-msvideo",
     ".bmp": "image/x-ms-bmp",
     ".bz2": "application/x-bzip2",
     ".docx": f"{_OFFICE}.wordprocessingml.document",
@@ -55,6 +57,7 @@ MINIO_CONTENT_TYPES = {
     ".toml": "application/toml",
     ".ts": "video/mp2t",
     ".ttf": "font/ttf",
+    ".wav": "audio/x-wav",
     ".wmv": "video/x-ms-wmv",
     ".woff": "font/woff",
     ".woff2": "font/woff2",

@@ -33,7 +33,7 @@ def find_original(stored: _Json, translate: Callable[[_Json], _Json]) -> _Json |
     try:
         original = msgspec.json.decode(stored["Id"].removeprefix(_PREFIX), type=_Json)
         translated = translate(original)
-    except (msgspec.MsgspecError, UnicodeError, RecursionError, PolicyError):
+    except msgspec.MsgspecError, UnicodeError, RecursionError, PolicyError:
         return None
     return original if _without_id(translated) == _without_id(stored) else None
 

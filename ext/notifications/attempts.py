@@ -6,9 +6,7 @@ against a message only if the target has accepted another message since the prev
 """
 
 from collections import OrderedDict
-from typing import NamedTuple, TypeVar
-
-_T = TypeVar("_T")
+from typing import NamedTuple
 
 MAX_STRIKES = 5  # failures that count against a message, until it becomes a dead letter
 _FAILURES_OF_OUTAGE = 16  # in a row, after which the rest of a batch is not tried
@@ -80,7 +78,7 @@ class DeliveryAttempts:
         return min(pause, _LONGEST_PAUSE_SECONDS)
 
 
-def _remember(known: OrderedDict[str, _T], message_id: str, value: _T) -> None:
+def _remember[T](known: OrderedDict[str, T], message_id: str, value: T) -> None:
     known[message_id] = value
     if len(known) > _REMEMBERED:
         known.popitem(last=False)

@@ -49,7 +49,7 @@ class NotificationRule(msgspec.Struct, frozen=True, array_like=True):
         """The name of its EventDialect."""
         return self.foreign_arn.split(":")[1] if self.foreign_arn else ""
 
-    def repeats(self, other: "NotificationRule") -> bool:
+    def repeats(self, other: NotificationRule) -> bool:
         """Returns whether two rules differ only in their ids."""
         return msgspec.structs.replace(self, id=other.id) == other
 

@@ -49,7 +49,7 @@ def parse_schema_address(url: DriveUrl) -> SchemaAddress:
             f"postgresql://{credentials}{separator}{host}/{database}?{of_libpq}"
         )
         conninfo = make_conninfo("", **_DEFAULTS | given | {"client_encoding": "utf8"})
-    except (psycopg.Error, UnicodeError):
+    except psycopg.Error, UnicodeError:
         # The message of libpq quotes the part that it does not understand, which may be the password.
         raise ConfigError(
             'its URL has an option that libpq does not know, or a "%" that is not written as %25'

@@ -6,14 +6,14 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime
-from typing import Any, TypeAlias
+from typing import Any
 
 import psycopg
 
 from cluster.base.errors import ConfigError
 from ext.postgres.address import ALLOW_FSYNC_OFF, SchemaAddress, look_up_hosts
 
-PgSession: TypeAlias = psycopg.Connection[tuple[Any, ...]]
+type PgSession = psycopg.Connection[tuple[Any, ...]]
 
 _SESSION_SETTINGS = {
     "standard_conforming_strings": "on",  # see dialect.render_literal

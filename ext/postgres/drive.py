@@ -3,7 +3,6 @@
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from itertools import accumulate, pairwise
-from typing import TypeVar
 
 import trio
 
@@ -24,7 +23,6 @@ from ext.postgres import blocks
 from ext.postgres.stage import PostgresStage
 from ext.postgres.storage import PostgresStorage
 
-_T = TypeVar("_T")
 _SWEPT_SHARDS = 64  # in one step
 
 
@@ -163,7 +161,7 @@ class PostgresDrive(IndexedDrive):
 
         return partial(self._read, row, partial(next, verify(), None))
 
-    async def _read(self, shard: ShardHeader | ShardRow, read: Callable[[], _T]) -> _T:
+    async def _read[T](self, shard: ShardHeader | ShardRow, read: Callable[[], T]) -> T:
         """Runs `read` in a thread, and queues the shard for repair if it is damaged."""
         self._check_answering()
         try:

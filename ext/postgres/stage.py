@@ -88,7 +88,7 @@ class PostgresStage:
         except OSError as error:
             self.abort()
             raise self._health.handle_write_error(error) from error
-        except (trio.Cancelled, DriveError):
+        except trio.Cancelled, DriveError:
             self.abort()
             raise
         if self._is_aborted:

@@ -117,7 +117,7 @@ def _check_settings(settings: api.RemoteSettings) -> None:
         raise ConfigError("a region has 1 to 64 letters, digits and ._-")
 
 
-async def _find_problem(client: "RemoteS3") -> str | None:
+async def _find_problem(client: RemoteS3) -> str | None:
     """Returns why a remote cannot be used now, or None. Its key need not be allowed to list the buckets."""
     from s3.remote import RemoteError, RemoteRequest  # noqa: PLC0415 - see make_client
 

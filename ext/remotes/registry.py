@@ -32,7 +32,7 @@ class _Known(NamedTuple):
     """A client, and the entry from which it was made."""
 
     entry: RegistryEntry[RemoteSettings]
-    client: "RemoteS3"
+    client: RemoteS3
 
 
 class RemoteClients:
@@ -43,7 +43,7 @@ class RemoteClients:
         self._runtime = core.runtime
         self._clients: dict[str, _Known] = {}
 
-    async def find(self, name: str) -> "RemoteS3":
+    async def find(self, name: str) -> RemoteS3:
         """Returns the client of a remote. It is cheap, so call it for each transfer to follow changes of the remote.
 
         Raises:
@@ -68,7 +68,7 @@ class RemoteClients:
             await known.client.aclose()
 
 
-async def make_client(settings: RemoteSettings, secret_key: str, runtime: Runtime) -> "RemoteS3":
+async def make_client(settings: RemoteSettings, secret_key: str, runtime: Runtime) -> RemoteS3:
     """Returns a client that has not connected yet. Raises ConfigError if the certificates cannot be read."""
     from s3.remote import RemoteS3  # noqa: PLC0415 - a node without remotes need not load it
 

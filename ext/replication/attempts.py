@@ -1,7 +1,6 @@
 """Runs the attempts to replicate keys, so that neither a slow key nor a failing one holds up the others."""
 
 from collections.abc import Awaitable, Callable, Collection, Hashable
-from typing import Generic, TypeVar
 
 import attrs
 import trio
@@ -12,7 +11,6 @@ _PATIENCE_SECONDS = 5.0  # then an attempt continues in the background
 _MAX_IN_BACKGROUND = 16
 _MAX_REMEMBERED = 10_000
 _LONGEST_DELAY_SECONDS = 120.0
-_K = TypeVar("_K", bound=Hashable)
 
 
 @attrs.frozen
@@ -41,17 +39,17 @@ def _next_attempt(previous: _Attempt | None, sequencers: frozenset[bytes]) -> _A
     return _Attempt(sequencers, failures, AttemptOutcome(sequencers, previous.outcome.reason))
 
 
-class Attempts(Generic[_K]):
+class Attempts[K: Hashable]:
     """The attempts that are running, have failed, or have ended in the background. A key has at most one."""
 
     def __init__(self, background: Background) -> None:
         self._background = background
-        self._known: dict[_K, _Attempt] = {}
+        self._known: dict[K, _Attempt] = {}
         self._in_background: set[_Attempt] = set()
 
     async def run(
         self,
-        key: _K,
+        key: K,
         sequencers: frozenset[bytes],
         work: Callable[[int], Awaitable[AttemptOutcome]],
     ) -> Collection[bytes]:
@@ -73,7 +71,7 @@ class Attempts(Generic[_K]):
             del self._known[key]
         return sequencers.intersection(attempt.outcome.undone)
 
-    def failures(self) -> list[tuple[_K, str]]:
+    def failures(self) -> list[tuple[K, str]]:
         """Returns the keys that have recently failed or are being retried after a failure, each with the reason."""
         recent = trio.current_time() - _LONGEST_DELAY_SECONDS
         return [
@@ -83,7 +81,7 @@ class Attempts(Generic[_K]):
             and (attempt.retry_at > recent or not attempt.has_ended.is_set())
         ]
 
-    def forget(self, is_obsolete: Callable[[_K], bool]) -> None:
+    def forget(self, is_obsolete: Callable[[K], bool]) -> None:
         """Cancels and forgets the attempts for some keys."""
         for key in list(filter(is_obsolete, self._known)):
             self._known.pop(key).scope.cancel()
@@ -94,7 +92,7 @@ class Attempts(Generic[_K]):
         is_done = sequencers.isdisjoint(attempt.outcome.undone)
         return sequencers <= attempt.sequencers and (is_done or is_waiting)
 
-    def _remember(self, key: _K, attempt: _Attempt) -> None:
+    def _remember(self, key: K, attempt: _Attempt) -> None:
         self._known.pop(key, None)
         self._known[key] = attempt
         if len(self._known) > _MAX_REMEMBERED:

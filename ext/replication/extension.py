@@ -86,7 +86,7 @@ class _Process:
         replicator = await self._load()
         return await replicator.deliver(subscriber, changes)
 
-    async def _load(self) -> "Replicator":
+    async def _load(self) -> Replicator:
         site = await self.site.find()
         if self._replicator is None:  # in a thread, so that the node keeps answering its peers
             await site.context.offload(partial(importlib.import_module, "httpcore2"))

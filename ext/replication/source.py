@@ -183,7 +183,7 @@ class _Plaintext:
     _reader: Reader
     _limit: Bandwidth
 
-    def __aiter__(self) -> "_Plaintext":
+    def __aiter__(self) -> _Plaintext:
         return self
 
     async def __anext__(self) -> bytes:

@@ -8,7 +8,6 @@ import base64
 from collections.abc import AsyncIterable, Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 import attrs
 from msgspec.structs import replace
@@ -21,8 +20,7 @@ from s3.remote import RemoteError, RemoteObject, RemoteS3, RemoteUpload
 from s3.request import EXPECTED_OWNER
 
 _PARTS_AT_ONCE = 4
-_T = TypeVar("_T")
-_Write = Callable[[AsyncIterable[bytes], Mapping[str, str]], Awaitable[_T]]  # body, headers
+type _Write[T] = Callable[[AsyncIterable[bytes], Mapping[str, str]], Awaitable[T]]  # body, headers
 
 
 @attrs.frozen
@@ -84,7 +82,7 @@ class Transfer:
             with suppress(RemoteError):  # the destination's lifecycle rules remove what is left
                 await RemoteUpload(self._target.at(self._source.key), upload_id).abort()
 
-    async def _put(self, piece: ObjectRange, write: _Write[_T], headers: Mapping[str, str]) -> _T:
+    async def _put[T](self, piece: ObjectRange, write: _Write[T], headers: Mapping[str, str]) -> T:
         try:
             return await self._send(piece, write, headers)
         except RemoteError as error:
@@ -93,7 +91,7 @@ class Transfer:
         # An object or a part that shares the data of an import can have an ETag that only looks like its MD5.
         return await self._send(attrs.evolve(piece, md5=""), write, headers)
 
-    async def _send(self, piece: ObjectRange, write: _Write[_T], headers: Mapping[str, str]) -> _T:
+    async def _send[T](self, piece: ObjectRange, write: _Write[T], headers: Mapping[str, str]) -> T:
         md5 = base64.b64encode(bytes.fromhex(await self._source.md5_of(piece))).decode()
         headers = {**headers, "content-length": str(piece.stop - piece.start), "content-md5": md5}
         async with self._source.read(piece, self._target.limit) as body:

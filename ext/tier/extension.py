@@ -3,7 +3,6 @@
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
-from typing import Generic, TypeVar
 
 import attrs
 import trio
@@ -27,7 +26,6 @@ from ext.tier.storage import RemoteTiers
 from ext.tier.worker import TaskSettings, TierWorker
 from s3.objects.causes import CauseName, caused_by
 
-_T = TypeVar("_T")
 _WAIT_SECONDS = 30.0  # for a job, before its request is answered
 
 
@@ -48,10 +46,10 @@ def setup_tier(settings: TierSettings) -> Extension:
 
 
 @attrs.define
-class _Job(Generic[_T]):
+class _Job[T]:
     """Work that a request has begun, and that may take longer than a request can wait."""
 
-    subject: _T
+    subject: T
     _ended: trio.Event = attrs.field(init=False, factory=trio.Event)
     _error: Exception | None = attrs.field(init=False, default=None)
 

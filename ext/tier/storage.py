@@ -105,7 +105,7 @@ class RemoteTiers:
     @asynccontextmanager
     async def _open(
         self, tier: str, copy_id: DataId, location: TierLocation | None = None
-    ) -> AsyncIterator["RemoteCopy"]:
+    ) -> AsyncIterator[RemoteCopy]:
         # A node without tiers need not load the HTTP client.
         from ext.tier.copies import RemoteCopy  # noqa: PLC0415
         from s3.remote import RemoteError, RemoteObject  # noqa: PLC0415
@@ -126,7 +126,7 @@ class RemoteTiers:
             raise TierUnavailableError(tier, str(error)) from error
 
 
-async def _refuse_expiry(copy: "RemoteCopy", location: TierLocation) -> None:
+async def _refuse_expiry(copy: RemoteCopy, location: TierLocation) -> None:
     if rules := find_expiring_rules(await copy.read_lifecycle(), location.prefix):
         raise ConfigError(
             f"the lifecycle rule {rules[0]!r} of the remote's bucket {location.bucket} would delete the only copy of "

@@ -77,7 +77,7 @@ async def transition_version(
     transition = _Transition(context, bucket, key, version, relabel, cause)
     try:
         is_moved = await transition.run(tier, settings)
-    except (NotFoundError, SupersededError):
+    except NotFoundError, SupersededError:
         return False
     except ClusterError:
         TIER_OPERATIONS.add(1, (tier, "transition", "failed"))
@@ -230,7 +230,7 @@ class _FrameSource:
     _source: Source
     _numbers: Iterator[int]
 
-    def __aiter__(self) -> "_FrameSource":
+    def __aiter__(self) -> _FrameSource:
         return self
 
     async def __anext__(self) -> bytes:

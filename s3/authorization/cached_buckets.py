@@ -43,7 +43,7 @@ async def run_on_cached_bucket(
         access = new_access(None)
     except OutcomeUnknownError:
         raise  # a write may have taken effect, so its promises have validated the record
-    except (S3Error, ClusterError):
+    except S3Error, ClusterError:
         if access.has_read_key or replayable.is_spent:
             raise
         access = new_access(None)

@@ -72,7 +72,7 @@ def check_policy(encoded: str, fields: Mapping[str, str], now: float) -> SizeRan
 def _parse(encoded: str) -> dict[str, Any]:
     try:
         document = json.loads(base64.b64decode(encoded, validate=True))
-    except (binascii.Error, ValueError, RecursionError):
+    except binascii.Error, ValueError, RecursionError:
         raise _malformed("Invalid JSON.") from None
     if not isinstance(document, dict):
         raise _malformed("Invalid JSON.")

@@ -5,7 +5,6 @@ on which the extension is disabled preserves it.
 """
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -13,36 +12,34 @@ from cluster.base.cache import MIB, memoize
 from cluster.objects.model import Bucket
 from s3.buckets.settings import BucketSettings, decode_settings
 
-_T = TypeVar("_T", bound=msgspec.Struct)
 
-
-class ExtensionSetting(Generic[_T]):
+class ExtensionSetting[T: msgspec.Struct]:
     """One setting of buckets, which an extension declares as a constant of its module.
 
     `name` is part of the stored format, and must be unique among all extensions. `kind` is a frozen struct, which is
     stored as MessagePack. Every request to a bucket may read its record, so the extension must limit the size.
     """
 
-    def __init__(self, name: str, kind: type[_T]) -> None:
+    def __init__(self, name: str, kind: type[T]) -> None:
         self._name = name
         decoder = msgspec.msgpack.Decoder(kind)
 
         @memoize(8 * MIB)
-        def decode(stored: bytes) -> _T:
+        def decode(stored: bytes) -> T:
             return decoder.decode(stored)
 
         self._decode = decode
 
-    def of(self, bucket: Bucket) -> _T | None:
+    def of(self, bucket: Bucket) -> T | None:
         """Returns the value for a bucket, or None if it has none. Decoded values are cached."""
         return self.within(decode_settings(bucket.attributes))
 
-    def within(self, settings: BucketSettings) -> _T | None:
+    def within(self, settings: BucketSettings) -> T | None:
         """Returns the value in the settings of a bucket, or None if they have none."""
         stored = settings.extensions.get(self._name)
         return None if stored is None else self._decode(stored)
 
-    def set_to(self, value: _T | None) -> Callable[[BucketSettings], BucketSettings]:
+    def set_to(self, value: T | None) -> Callable[[BucketSettings], BucketSettings]:
         """Returns the change for `write_settings` or `change_settings` that stores a value. None removes it."""
         own = {} if value is None else {self._name: msgspec.msgpack.encode(value)}
 

@@ -50,7 +50,7 @@ def customer_key(headers: Headers, *, of_source: bool = False) -> CustomerKey | 
         raise S3Error("InvalidEncryptionAlgorithmError")
     try:
         raw = base64.b64decode(key or "", validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raw = b""
     if len(raw) != 32:
         raise S3Error("InvalidArgument", "The secret key was invalid for the specified algorithm.")

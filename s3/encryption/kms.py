@@ -50,7 +50,7 @@ def _parse_context(text: str | None) -> bytes:
         if len(text) > _MAX_CONTEXT:
             raise ValueError("too long")  # noqa: TRY301
         pairs = msgspec.json.decode(base64.b64decode(text, validate=True), type=dict[str, str])
-    except (binascii.Error, ValueError, msgspec.MsgspecError):
+    except binascii.Error, ValueError, msgspec.MsgspecError:
         raise S3Error(
             "InvalidArgument",
             "The header x-amz-server-side-encryption-context must be the base64 of a JSON object of strings.",

@@ -5,7 +5,7 @@ import os
 import ssl
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 from cryptography import x509
@@ -23,7 +23,7 @@ AUTHORITIES_NAME = "CAs"
 PASSWORD_VARIABLE = "STORECTL_TLS_KEY_PASSWORD"  # noqa: S105 - only its name
 _MISMATCHES = frozenset({"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"})
 
-PemFiles: TypeAlias = tuple[bytes, bytes]  # a certificate with its chain, and its decrypted key
+type PemFiles = tuple[bytes, bytes]  # a certificate with its chain, and its decrypted key
 
 
 class CertificateFiles(NamedTuple):
@@ -101,7 +101,7 @@ def load_pem(files: CertificateFiles, pem: PemFiles) -> LoadedCertificate:
 def _host_names(certificate: x509.Certificate) -> tuple[str, ...]:
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
+    except x509.ExtensionNotFound, x509.DuplicateExtension, ValueError:
         return ()
     return tuple(name.lower() for name in names.get_values_for_type(x509.DNSName))
 

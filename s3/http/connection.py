@@ -55,7 +55,7 @@ class Connection:
         emit: Callable[[object], None],
         resolve: Callable[[RequestHead], RequestHead],
         note_idle: Callable[..., None],
-        admit: "Callable[[Connection, RequestHead], AbstractContextManager[object]]",
+        admit: Callable[[Connection, RequestHead], AbstractContextManager[object]],
     ) -> None:
         self._admit = admit  # surrounds each request, or refuses it with HeadError
         self._client = client

@@ -19,7 +19,7 @@ class ConnectionCounts:
         self._counts = memoryview(mmap.mmap(-1, processes * _STRIDE * _COUNTER_BYTES)).cast("i")
         self._own = self._counts[:_STRIDE]
 
-    def for_process(self, number: int) -> "ConnectionCounts":
+    def for_process(self, number: int) -> ConnectionCounts:
         """Returns the same counters for the process with this number, from 0."""
         other = copy.copy(self)
         other._own = self._counts[number * _STRIDE : (number + 1) * _STRIDE]  # noqa: SLF001 - the same class

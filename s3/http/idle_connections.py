@@ -1,12 +1,11 @@
 """The idle connections of one process, which give way to new ones at a limit."""
 
 from collections import OrderedDict, defaultdict
-from typing import TypeAlias
 
 from s3.http.connection import Connection
 from s3.http.connection_counts import ConnectionCounts
 
-_Queue: TypeAlias = OrderedDict[Connection, None]  # the one that has been idle longest comes first
+type _Queue = OrderedDict[Connection, None]  # the one that has been idle longest comes first
 _MAX_SPARED = 64  # bounds the system calls for one new connection
 
 

@@ -199,7 +199,7 @@ class HttpServer:
                         break
                     try:
                         client, _ = waiting.accept()
-                    except (BlockingIOError, ConnectionAbortedError):
+                    except BlockingIOError, ConnectionAbortedError:
                         break
                     except OSError:  # out of file descriptors: wait until some are closed
                         self._replace_idle()

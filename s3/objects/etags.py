@@ -6,7 +6,6 @@ conditional writes need only that key, and not the keys of individual objects.
 """
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 import attrs
 from msgspec.structs import replace
@@ -25,8 +24,6 @@ from s3.objects.imports import ETAG_FORMAT
 from s3.objects.metadata import size_of
 from s3.request import Context
 
-_Version = TypeVar("_Version", bound=VersionOutline)
-
 
 @attrs.frozen
 class ETagCodec:
@@ -44,7 +41,7 @@ class ETagCodec:
             return etag
         return self._cipher.decrypt(etag, self._bucket.encode(), key) or etag
 
-    def shown(self, key: bytes, version: _Version) -> _Version:
+    def shown[Version: VersionOutline](self, key: bytes, version: Version) -> Version:
         """Returns a version with the ETag that clients see."""
         return replace(version, etag=self.for_client(key, version.etag))
 

@@ -59,7 +59,7 @@ class ReplicaState(msgspec.Struct, frozen=True, array_like=True):
     version_id: str = ""  # in a server that gives it an id of its own
     upload_id: str = ""  # while it is being uploaded in parts
 
-    def is_current(self, meta: "ObjectMeta") -> bool:
+    def is_current(self, meta: ObjectMeta) -> bool:
         """Returns whether the replica exists, and has got all changes of the tags and the lock."""
         return self.is_stored and self.sent == meta.changed
 

@@ -79,7 +79,7 @@ class _Announced(msgspec.Struct, frozen=True):
     size: str | None
 
     @classmethod
-    def of(cls, headers: Headers) -> "_Announced":
+    def of(cls, headers: Headers) -> _Announced:
         checksums = []
         for name, algorithm in ALGORITHMS.items():
             if (value := headers.get(algorithm.header)) is not None:

@@ -51,7 +51,7 @@ class ListParams(msgspec.Struct, frozen=True, kw_only=True):
     shows_metadata: bool
 
     @classmethod
-    def of(cls, request: S3Request, limit_name: str = "max-keys") -> "ListParams":
+    def of(cls, request: S3Request, limit_name: str = "max-keys") -> ListParams:
         """Parses the query. Raises S3Error."""
         query = request.query
         encoding = query.get("encoding-type") or None
@@ -267,7 +267,7 @@ def decode_continuation(token: str) -> bytes:
     """Decodes a continuation token. Raises S3Error InvalidArgument."""
     try:
         raw = base64.b64decode(token, altchars=b"-_", validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raw = b""
     if not raw.startswith(_TOKEN_PREFIX) or len(raw) > 4096:
         raise S3Error(

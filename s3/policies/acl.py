@@ -7,14 +7,13 @@ The owner of a bucket or an object has all permissions on it, whatever its ACL s
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias
 
 from s3.errors import S3Error, invalid_argument
 from s3.protocol.documents import parse_document
 from s3.protocol.messages import Headers
 from s3.protocol.xml import Element, element
 
-Acl: TypeAlias = tuple[str, ...]
+type Acl = tuple[str, ...]
 
 _OWNER = "owner"
 _BUCKET_OWNER = "bucket-owner"

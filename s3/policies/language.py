@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
-from typing import Any, TypeAlias
+from typing import Any
 
 import attrs
 from msgspec.structs import replace
@@ -33,7 +33,7 @@ from s3.policies.principals import (
 )
 
 # The ids that the principals of a bucket policy had when it was written.
-PrincipalIds: TypeAlias = tuple[tuple[PrincipalName, str], ...]
+type PrincipalIds = tuple[tuple[PrincipalName, str], ...]
 
 # The limit for the cost of a bucket policy's patterns and conditions, in the unit of Pattern.cost. Tenants write these
 # policies, and any anonymous request causes them to be evaluated.
@@ -203,7 +203,7 @@ class Statements(tuple[Statement, ...]):
         """An upper estimate of the time of one evaluation, in the unit of Pattern.cost."""
         return _cost_of(self, with_lists=True)
 
-    def denials(self) -> "Statements":
+    def denials(self) -> Statements:
         """Returns the statements whose effect is Deny."""
         return Statements(statement for statement in self if not statement.allow)
 

@@ -9,7 +9,7 @@ Source: "IAM policy elements: Variables and tags", IAM User Guide.
 
 import re
 from collections.abc import Sequence
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 import msgspec
 
@@ -52,7 +52,7 @@ class _Variable(msgspec.Struct, frozen=True):
 
 
 # The part of a pattern between two stars: literal texts, variables, and the lengths of runs of question marks.
-_Segment: TypeAlias = tuple[str | int | _Variable, ...]
+type _Segment = tuple[str | int | _Variable, ...]
 
 
 class _Fixed(msgspec.Struct, frozen=True):

@@ -177,7 +177,7 @@ def content_md5(headers: Headers) -> bytes | None:
 def _base64(text: str) -> bytes | None:
     try:
         return base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
 
 

@@ -17,7 +17,7 @@ from s3.protocol.xml import Element, parse_xml  # noqa: TID251
 class ElementSchema:
     """What an element may contain: the given children in any order, or text if it has none."""
 
-    children: "Mapping[str, ElementSchema]" = attrs.field(factory=dict)
+    children: Mapping[str, ElementSchema] = attrs.field(factory=dict)
     repeats: bool = False  # whether it may occur more than once in its parent
     is_supported: bool = True
     advice: str = ""  # a sentence on what to use instead of an unsupported element

@@ -73,7 +73,7 @@ class Headers:
         """Returns whether one of these headers was sent."""
         return not names.isdisjoint(self._index)
 
-    def replacing(self, name: bytes, value: bytes) -> "Headers":
+    def replacing(self, name: bytes, value: bytes) -> Headers:
         """Returns a copy in which this is the only value of the header."""
         others = [header for header in self.items if header[0] != name]
         return Headers([*others, (name, value)])

@@ -38,7 +38,7 @@ def http_seconds(header: str) -> float | None:
     """Converts an HTTP date to seconds since 1970, or returns None if it is malformed."""
     try:
         when = parsedate_to_datetime(header)
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         return None
     return (when if when.tzinfo is not None else when.replace(tzinfo=UTC)).timestamp()
 

@@ -74,13 +74,13 @@ class Element(msgspec.Struct):
 
     name: str
     text: str = ""
-    children: "list[Element]" = []
+    children: list[Element] = []
 
-    def all(self, name: str) -> "list[Element]":
+    def all(self, name: str) -> list[Element]:
         """Returns all children with this name."""
         return [child for child in self.children if child.name == name]
 
-    def child(self, name: str) -> "Element":
+    def child(self, name: str) -> Element:
         """Returns the first child of that name, or an empty element if there is none."""
         return next(iter(self.all(name)), Element(name))
 

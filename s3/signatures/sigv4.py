@@ -158,7 +158,7 @@ def _date_of(head: RequestHead) -> str:
     text = head.headers.get(b"date") or ""
     try:
         return parsedate_to_datetime(text).astimezone(UTC).strftime("%Y%m%dT%H%M%SZ")
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         return text
 
 

@@ -23,7 +23,7 @@ async def connection(stream):
                 parser.start_next_cycle()
             elif event is h11.PAUSED or isinstance(event, h11.ConnectionClosed):
                 return
-    except (trio.BrokenResourceError, h11.RemoteProtocolError):
+    except trio.BrokenResourceError, h11.RemoteProtocolError:
         return
 
 

@@ -55,7 +55,7 @@ class _Store:
             return None
         before, result = self._read_counts(), send()
         counts = [round(new - old) for old, new in zip(before, self._read_counts(), strict=True)]
-        self.found[name] = list(map(min, counts, self.found.get(name, counts)))
+        self.found[name] = list(map(min, counts, self.found.get(name, counts), strict=False))
         return result
 
     def _ask(self, name, line, body=b"", headers=None, *, refusal=None, client=None):

@@ -43,7 +43,7 @@ def _find_short_hash(commit: str) -> str:
     return found.stdout.decode().strip()
 
 
-def _git(*arguments: str) -> "subprocess.CompletedProcess[bytes]":
+def _git(*arguments: str) -> subprocess.CompletedProcess[bytes]:
     return subprocess.run(["git", *arguments], capture_output=True, check=False)
 
 

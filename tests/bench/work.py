@@ -91,7 +91,10 @@ def count_again_if_over(store, scratch, recorded):
     for _ in range(2):
         if any(find_excesses(found, recorded)):
             again = count_work(store, scratch)
-            found = {request: list(map(min, found[request], again[request])) for request in found}
+            found = {
+                request: list(map(min, found[request], again[request], strict=False))
+                for request in found
+            }
     return found
 
 

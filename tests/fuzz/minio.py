@@ -47,7 +47,7 @@ def policy_seeds():
 def translate(data):
     try:
         original = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     try:
         document = translate_policy(original, is_shared=True).document

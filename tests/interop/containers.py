@@ -78,9 +78,9 @@ class Container:
     has_capabilities: bool = False
     host: str = ""
     sandbox: Sequence[str] = ()
-    process: "subprocess.Popen[bytes] | None" = None
+    process: subprocess.Popen[bytes] | None = None
 
-    def execute(self, *command: str) -> "subprocess.CompletedProcess[str]":
+    def execute(self, *command: str) -> subprocess.CompletedProcess[str]:
         """Runs a further command with the container's mounts and network."""
         line = [*self.sandbox, *command]
         return subprocess.run(line, check=False, capture_output=True, text=True, timeout=600)
@@ -105,7 +105,7 @@ class Container:
             try:
                 connection.request("GET", path)
                 return connection.getresponse().status
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return 0
 
 

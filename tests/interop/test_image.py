@@ -17,7 +17,7 @@ pytestmark = pytest.mark.interop
 BODY = secrets.token_bytes(100_000)
 
 
-def connect(container: Container, state: str) -> "contextlib.closing[Client]":
+def connect(container: Container, state: str) -> contextlib.closing[Client]:
     keys = json.loads(container.execute("cat", f"{state}/root-credentials.json").stdout)
     return contextlib.closing(Client(f"http://{container.host}:9000", **keys))
 

@@ -1,5 +1,4 @@
-"""Every client trusts an authority from a plain `openssl req -x509`, and says why it does not trust a server.
-"""
+"""Every client trusts an authority from a plain `openssl req -x509`, and says why it does not trust a server."""
 
 import contextlib
 import os

@@ -26,7 +26,7 @@ class Bucket:
         )  # fmt: skip
         self.keys: list[str] = []
 
-    def fill(self) -> "Bucket":
+    def fill(self) -> Bucket:
         """Creates the bucket, and stores 40 objects."""
         with contextlib.suppress(self._s3.exceptions.BucketAlreadyOwnedByYou):
             self._s3.create_bucket(Bucket=_NAME)
@@ -34,7 +34,7 @@ class Bucket:
             self._write()
         return self
 
-    def verify(self, writer: "Bucket | None" = None) -> None:
+    def verify(self, writer: Bucket | None = None) -> None:
         """Reads every object that was acknowledged to this client, or to `writer`."""
         for key in (writer or self).keys:
             self._read(key)

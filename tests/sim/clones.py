@@ -27,7 +27,7 @@ FATES = ("runs", "is down", "is unreachable")
 class ClaimingTransport:
     """The network as one process sees it, with connections that begin with a challenge."""
 
-    def __init__(self, process: "ClaimingProcess") -> None:
+    def __init__(self, process: ClaimingProcess) -> None:
         self._process, self._world = process, process.world
         self.connected: dict[NodeId, ClaimingProcess] = {}
 

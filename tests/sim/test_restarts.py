@@ -42,7 +42,7 @@ class Client:
     def store(self):
         return self.world.processes[self.world.rng.choice(self.coordinators)].store
 
-    async def begin(self) -> "Client":
+    async def begin(self) -> Client:
         self.bucket = await self.store.create_bucket("sim", "me", b"")
         return self
 

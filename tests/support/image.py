@@ -1,7 +1,7 @@
 """Builds deploy/Containerfile with buildah, which needs root, but neither a container engine nor a registry.
 
-The base is a minimal Debian from debootstrap with the Python of these tests, in place of python:3.15-slim-trixie. Layers
-are kept in .cache/image, so only the first build takes minutes.
+The base is a minimal Debian from debootstrap with the Python of these tests, in place of python:3.15-slim-trixie.
+Layers are kept in .cache/image, so only the first build takes minutes.
 """
 
 import contextlib
@@ -94,7 +94,9 @@ def _make_base() -> None:
     with tempfile.TemporaryDirectory(dir=_STORAGE) as scratch:
         files = Path(scratch, "files")
         _run("debootstrap", "--variant=minbase", _RELEASE, str(files))
-        shutil.copytree(sys.base_prefix, files / sys.base_prefix.lstrip("/"), symlinks=True, dirs_exist_ok=True)
+        shutil.copytree(
+            sys.base_prefix, files / sys.base_prefix.lstrip("/"), symlinks=True, dirs_exist_ok=True
+        )
         if not (python := files / "usr/local/bin/python3").is_symlink():
             python.symlink_to(Path(sys.base_prefix, "bin/python3"))
         (files / "etc/pip.conf").write_text(f"[global]\ncert = {_AUTHORITIES}\n")

@@ -30,7 +30,7 @@ def eventually(check, seconds=120):
     while True:
         try:
             return check()
-        except (AssertionError, ConnectionError, http.client.HTTPException):
+        except AssertionError, ConnectionError, http.client.HTTPException:
             if time.monotonic() > begun + seconds:
                 raise
         _pause(begun)

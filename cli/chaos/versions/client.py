@@ -8,7 +8,7 @@ import base64
 import hashlib
 from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from itertools import count
-from typing import Any, Literal, TypeAlias, TypeVar
+from typing import Any, Literal
 
 import trio
 
@@ -32,10 +32,9 @@ VERSIONS_BUCKET = "chaos-versions"
 CREATE_BUCKET = HttpRequest(
     "PUT", f"/{VERSIONS_BUCKET}", headers={"x-amz-bucket-object-lock-enabled": "true"}
 )
-Send: TypeAlias = Callable[[HttpRequest], Awaitable[HttpReply]]
-Rival: TypeAlias = Literal["complete", "abort"]
+type Send = Callable[[HttpRequest], Awaitable[HttpReply]]
+type Rival = Literal["complete", "abort"]
 _VERSION_ID = "x-amz-version-id"
-_O = TypeVar("_O", bound=KeyOperation)
 
 
 class KeyHistory:
@@ -259,7 +258,7 @@ class KeyClient:
 
     # -- the history
 
-    def _begin(self, kind: Callable[..., _O], **fields: Any) -> _O:
+    def _begin[O: KeyOperation](self, kind: Callable[..., O], **fields: Any) -> O:
         """Records an operation before its request is sent. Its outcome is unknown until `_end`."""
         operation = kind(start=self._key.tick(), **fields)
         self._key.operations.append(operation)

@@ -105,6 +105,6 @@ class VersionClients:
                     return connection.send(request)
             except ConnectionRefusedError:
                 continue  # nothing was sent
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 break
         return HttpReply()

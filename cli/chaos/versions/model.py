@@ -8,14 +8,14 @@ import enum
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple
 
 import attrs
 
 from cluster.objects.model import NULL, Versioning
 
 MARKER = "marker"  # the content of a delete marker
-Attribute: TypeAlias = Literal["tags", "acl", "retention", "hold"]
+Attribute = Literal["tags", "acl", "retention", "hold"]
 
 
 class ModelVersion(NamedTuple):
@@ -29,8 +29,8 @@ class ModelVersion(NamedTuple):
     hold: bool = False
 
 
-State: TypeAlias = tuple[ModelVersion, ...]
-Sighting: TypeAlias = tuple[str, Mapping[str, Hashable]]  # a version id, and some of its fields
+type State = tuple[ModelVersion, ...]
+type Sighting = tuple[str, Mapping[str, Hashable]]  # a version id, and some of its fields
 
 
 class Outcome(enum.StrEnum):

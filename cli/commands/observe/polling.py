@@ -3,17 +3,15 @@
 import sys
 import time
 from pathlib import Path
-from typing import TypeVar
 
 from cli.client import call_node, describe_silence, send_request
 from cli.output.text import escaped
 from cluster.admin.api.base import AdminError, AdminRequest
 
-_R = TypeVar("_R")
 _RETRY_SECONDS = 1.0
 
 
-def poll_node(state: Path | None, request: AdminRequest[_R]) -> _R:
+def poll_node[R](state: Path | None, request: AdminRequest[R]) -> R:
     """Like call_node, but waits for a node that does not answer or is unavailable, and says so once."""
     is_reported = False
     while True:

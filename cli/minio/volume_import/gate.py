@@ -12,9 +12,9 @@ from cli.minio.volume_import.reading import OriginalData
 from cluster.base.cache import MIB, SizedCache
 from cluster.base.errors import StaleBucketError, UnavailableError
 from cluster.objects.context import StoreContext
-from cluster.objects.import_source import ListedPage, PageQuery
+from cluster.objects.import_source import PageQuery
 from cluster.objects.import_state import import_document
-from cluster.objects.model import Bucket
+from cluster.objects.model import Bucket, Listing, VersionListing
 
 _MAX_TRIES = 16  # retries are needed if clients delete the keys that were imported for a page
 
@@ -45,7 +45,7 @@ class _Gate:
             with suppress(StaleBucketError), self._context.wait_meter:
                 await keys.import_key(key.decode(errors="replace"))
 
-    async def import_page(
+    async def import_page[ListedPage: (Listing, VersionListing)](
         self, bucket: Bucket, query: PageQuery, list_page: Callable[[], Awaitable[ListedPage]]
     ) -> ListedPage:
         """Returns a page of a listing that lacks no key of MinIO's, after importing those that it needs.

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import trio
 
@@ -19,7 +19,6 @@ from cluster.engine.local.file_system.directory_calls import call_for_directorie
 from cluster.objects.import_state import WalkPosition
 from ext.minio.launch.volumes import has_minio_files
 
-_T = TypeVar("_T")
 BATCH_VERSIONS = 128
 SCAN_THREADS = 8
 _READ_THREADS = 16
@@ -88,17 +87,17 @@ class Originals:
         """Reads the metadata of one key."""
         return await self.read(lambda: _make_importable(self._open_bucket(bucket).find(key)))
 
-    async def read(self, work: Callable[[], _T]) -> _T:
+    async def read[T](self, work: Callable[[], T]) -> T:
         """Runs a short read. Raises NotImportedError for a gap."""
         with trio.move_on_after(_READ_SECONDS):
             return await _run_in_thread(work, self._reads)
         raise UnavailableError("the disk with MinIO's files does not answer")
 
-    async def run(self, work: Callable[[], _T]) -> _T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         """Like `read`, for work that may take long."""
         return await _run_in_thread(work, self._walks)
 
-    async def scan(self, work: Callable[[], _T]) -> _T:
+    async def scan[T](self, work: Callable[[], T]) -> T:
         """Like `run`, for reading a whole version, behind which no listing should wait."""
         return await _run_in_thread(work, self._scans)
 
@@ -153,7 +152,7 @@ def _make_importable(volume_key: VolumeKey) -> VolumeKey:
     return limit_history(volume_key)
 
 
-async def _run_in_thread(work: Callable[[], _T], limiter: trio.CapacityLimiter) -> _T:
+async def _run_in_thread[T](work: Callable[[], T], limiter: trio.CapacityLimiter) -> T:
     try:
         return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=limiter)
     except GapError as error:

@@ -10,7 +10,7 @@ from cli.minio.volume_import.keys import BucketImport
 from cli.minio.volume_import.originals import BATCH_VERSIONS
 from cli.minio.volume_reader.base import VolumeKey
 from cli.minio.volume_reader.files import KeyRange
-from cluster.objects.import_source import ListedPage, PageQuery
+from cluster.objects.import_source import PageQuery
 from cluster.objects.listing import position_after
 from cluster.objects.model import Listing, VersionListing, is_page_due
 from cluster.register.keys import end_of_prefix
@@ -56,7 +56,7 @@ class PageImport:
                 entries += await self._pass_key(volume_key.key.encode(), records[volume_key.key])
         return entries
 
-    def cut(self, page: ListedPage) -> ListedPage | None:
+    def cut[ListedPage: (Listing, VersionListing)](self, page: ListedPage) -> ListedPage | None:
         """Returns the part of a page that lacks no key, or None if clients have deleted what made it complete."""
         shown = {entry.key for entry in page.entries}
         bound = next((prefix for prefix in self.prefixes if prefix not in shown), self.frontier)

@@ -58,7 +58,7 @@ class OriginalData:
             raise
         return reader
 
-    async def _verifying_reader(self, original: VolumeVersion, span: range) -> "OriginalReader":
+    async def _verifying_reader(self, original: VolumeVersion, span: range) -> OriginalReader:
         data = original.content.data
         new_reader = partial(OriginalReader, self._originals, self._context, span=span)
         if isinstance(data, PlainData) or original.size <= MINIO_BLOCK_BYTES:
@@ -78,13 +78,13 @@ class OriginalData:
                 return original
         return None
 
-    def read(self, original: VolumeVersion) -> "OriginalReader":
+    def read(self, original: VolumeVersion) -> OriginalReader:
         """Returns a reader for a whole version, which fails unless the ETag confirms it."""
         data = original.content.data
         span = range(original.size)
         return OriginalReader(self._originals, self._context, data, span, original.etag)
 
-    async def read_carefully(self, original: VolumeVersion) -> "OriginalReader":
+    async def read_carefully(self, original: VolumeVersion) -> OriginalReader:
         """Returns a reader for a whole version that MinIO's checksums confirm, which is slow. Raises CorruptError."""
         data = original.content.data
         if isinstance(data, StripedData):

@@ -52,7 +52,7 @@ class ImportRecord(msgspec.Struct, frozen=True, kw_only=True):
             is_copied=is_copied,
         )
 
-    def following(self, state: ImportState) -> "ImportRecord":
+    def following(self, state: ImportState) -> ImportRecord:
         """Returns the record with what it can hold of a later state."""
         changed = replace(
             self,
@@ -92,5 +92,5 @@ def spread_import_record(volumes: Sequence[Path], record: ImportRecord) -> None:
 def _read_copy(volume: Path) -> ImportRecord | None:
     try:
         return _decoder.decode((volume / _FILE).read_bytes())
-    except (OSError, msgspec.DecodeError, UnicodeDecodeError):
+    except OSError, msgspec.DecodeError, UnicodeDecodeError:
         return None

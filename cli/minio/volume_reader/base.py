@@ -41,7 +41,7 @@ class VolumeKey:
             self.versions.append(version)
         self.history.append(version)
 
-    def report(self, reason: str, version_id: str = "", *, is_loss: bool = True) -> "VolumeKey":
+    def report(self, reason: str, version_id: str = "", *, is_loss: bool = True) -> VolumeKey:
         """Adds a finding, and returns the key."""
         shown = "" if version_id == "null" else version_id
         self.findings.append(

@@ -82,11 +82,11 @@ class StripedData:
                     block = part.block(offset // step, min(step, size - offset))
                     yield block[max(first - offset, 0) : end - offset]
 
-    def with_checksums(self) -> "StripedData":
+    def with_checksums(self) -> StripedData:
         """Returns the same data with `hashes_all`."""
         return attrs.evolve(self, hashes_all=True)
 
-    def verified(self, etag: str, checkpoint: Callable[[], None] = lambda: None) -> "StripedData":
+    def verified(self, etag: str, checkpoint: Callable[[], None] = lambda: None) -> StripedData:
         """Returns a way to read the data that the ETag, or else the checksums, have confirmed. Raises GapError.
 
         `checkpoint` is called for each block, and may raise an exception.

@@ -189,7 +189,7 @@ def _read_versions(drive: Path, path: str, memory_bytes: int) -> list[XlVersion]
 def _has_metadata(drive: Path, path: str) -> bool:
     try:
         file = open_regular(drive, f"{path}/xl.meta")
-    except (OSError, gaps.GapError):  # it is reported with its key
+    except OSError, gaps.GapError:  # it is reported with its key
         return True
     if file is not None:
         file.close()

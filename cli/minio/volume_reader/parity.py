@@ -28,7 +28,9 @@ def interpolate_shard(known: Mapping[int, bytes], wanted: int) -> bytes:
     """Returns a shard, given as many shards of equal length as the code has data shards, by their numbers."""
     if wanted in known:
         return known[wanted]
-    return reduce(strxor, map(bytes.translate, known.values(), _weights((*known,), wanted)))
+    return reduce(
+        strxor, map(bytes.translate, known.values(), _weights((*known,), wanted), strict=False)
+    )
 
 
 @lru_cache(maxsize=1024)

@@ -3,7 +3,6 @@
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing
-from typing import TypeVar
 
 import attrs
 import trio
@@ -21,7 +20,6 @@ from ext.remotes.listing import ListedKey, ListedVersion
 from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteResponse
 
-_T = TypeVar("_T")
 _NAME = "MinIO's volume"
 _PAGE_VERSIONS = 100
 
@@ -158,7 +156,7 @@ class _Body:
     _pieces: Iterator[bytes]
     _left: int
 
-    def __aiter__(self) -> "_Body":
+    def __aiter__(self) -> _Body:
         return self
 
     async def __anext__(self) -> bytes:
@@ -169,7 +167,7 @@ class _Body:
         return piece
 
 
-async def _in_thread(read: Callable[[], _T]) -> _T:
+async def _in_thread[T](read: Callable[[], T]) -> T:
     try:
         return await trio.to_thread.run_sync(read)
     except (GapError, ConfigError) as error:

@@ -1,17 +1,15 @@
 """Defines what all admin operations have in common: the base classes of their messages, callers, and errors."""
 
-from typing import Annotated, Any, ClassVar, Generic, TypeVar, get_args
+from typing import Annotated, Any, ClassVar, get_args
 
 import msgspec
-
-_R = TypeVar("_R")
 
 API_PREFIX = "/api/v1"  # precedes the path of every route
 
 Name = Annotated[str, msgspec.Meta(min_length=1)]
 
 
-class AdminRequest(msgspec.Struct, Generic[_R], frozen=True, forbid_unknown_fields=True):
+class AdminRequest[R](msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Base class of requests. A direct subclass declares an operation; its type argument is the type of the response.
 
     The name of the subclass is the name of the operation, and gives its IAM action:

@@ -1,10 +1,10 @@
 """Messages about the fitness of the nodes' machines and settings."""
 
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from cluster.admin.api.base import AdminRequest, AdminResponse
 
-CheckName: TypeAlias = Literal[
+CheckName = Literal[
     "nodes",
     "health",
     "clocks",

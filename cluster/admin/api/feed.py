@@ -4,16 +4,16 @@ The records of requests and of admin operations are also the lines of the audit 
 """
 
 from datetime import datetime
-from typing import Annotated, Any, Literal, TypeAlias, get_args
+from typing import Annotated, Any, Literal, get_args
 
 import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse
 
-LogLevel: TypeAlias = Literal["debug", "info", "warning", "error"]
+LogLevel = Literal["debug", "info", "warning", "error"]
 LOG_LEVELS: tuple[LogLevel, ...] = get_args(LogLevel)  # in ascending order
 # "admin" is a change, or an operation that was refused or has failed. "admin-read" is any other admin operation.
-FeedKind: TypeAlias = Literal["request", "admin", "admin-read", "log"]
+FeedKind = Literal["request", "admin", "admin-read", "log"]
 
 
 class _Record(AdminResponse, frozen=True, kw_only=True, tag_field="kind"):
@@ -72,7 +72,7 @@ class LogRecord(_Record, frozen=True, kw_only=True, tag="log"):
     fields: dict[str, Any]
 
 
-FeedRecord: TypeAlias = RequestRecord | AdminRecord | LogRecord
+type FeedRecord = RequestRecord | AdminRecord | LogRecord
 
 
 class FeedPage(AdminResponse, frozen=True, kw_only=True):

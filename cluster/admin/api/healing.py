@@ -1,7 +1,7 @@
 """Messages about background work: the repair of missing shards, and scrubbing."""
 
 from collections.abc import Sequence
-from typing import Annotated, Literal, TypeAlias
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -10,7 +10,7 @@ from cluster.admin.api.drives import ScrubProgress
 from cluster.admin.api.tiers import LostCopyInfo, TierScrub
 from cluster.register.version_ids import VERSION_PATTERN
 
-HeldUpWork: TypeAlias = Literal["move", "code change"]
+type HeldUpWork = Literal["move", "code change"]
 
 
 class BackgroundState(AdminResponse, frozen=True, kw_only=True):

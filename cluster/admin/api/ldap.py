@@ -1,6 +1,6 @@
 """Messages about the LDAP directory, its people and its groups."""
 
-from typing import Annotated, Literal, TypeAlias
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -13,7 +13,7 @@ MAX_USERNAME_LENGTH = 256
 
 # What the directory says of a person. Only an active one has access. A person is "unresolved" if it has no
 # readable and unique name, or if its groups cannot all be read.
-LdapState: TypeAlias = Literal["active", "disabled", "left", "unresolved"]
+type LdapState = Literal["active", "disabled", "left", "unresolved"]
 
 
 class LdapSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -1,13 +1,13 @@
 """Messages about the rotation of the cluster's secrets."""
 
-from typing import Annotated, Literal, TypeAlias
+from typing import Annotated, Literal
 
 import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse
 
-SecretName: TypeAlias = Literal["master-key", "authority"]
-RotationStep: TypeAlias = Literal["distribute", "backup", "activate", "rewrap", "confirm", "drop"]
+SecretName = Literal["master-key", "authority"]
+type RotationStep = Literal["distribute", "backup", "activate", "rewrap", "confirm", "drop"]
 
 
 class AwaitedNode(AdminResponse, frozen=True):

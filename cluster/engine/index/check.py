@@ -3,7 +3,7 @@
 from abc import abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import apsw
 import attrs
@@ -20,10 +20,9 @@ from cluster.register.keys import owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.records import decode_state, named_parts
 
-_Db = TypeVar("_Db", bound=SqlConnection)
 _ROW_BYTES = 200  # approximate size of a head row without its state
 _TREE_ROWS = 256
-TreeKey: TypeAlias = tuple[Any, ...]
+type TreeKey = tuple[Any, ...]
 # All B-trees, each with its key. An SQL index also has the source of a query that reads it.
 TREES = {
     **dict.fromkeys(("head", "upload", "hint"), ("row", "")),
@@ -52,7 +51,7 @@ class CheckedHeads:
     lacking: dict[DataId, tuple[RowKey, int]] = attrs.field(factory=dict)
 
 
-class SqlChecks(SqlIndex[_Db]):
+class SqlChecks[Db: SqlConnection](SqlIndex[Db]):
     """The reads of the scrubber. It has a separate connection, so that they do not delay clients.
 
     All methods block and must run in a worker thread.

@@ -7,7 +7,6 @@ supplies the function that commits a batch, which is either the SQLite writer th
 
 from collections.abc import Callable, Iterable
 from itertools import repeat
-from typing import TypeAlias
 
 import trio
 
@@ -24,10 +23,10 @@ _SECOND_COMMIT_OPERATIONS = 64  # operations that justify a second commit within
 _DEFER_SECONDS = 0.1  # the longest that a deferred change waits for another one
 _LATENCY_WEIGHT = 1 / 8  # weight of the latest commit in the moving average
 
-OnCommitted: TypeAlias = Callable[[Batch, StorageFailure | None], None]
+type OnCommitted = Callable[[Batch, StorageFailure | None], None]
 # It must not block, and calls back on the Trio thread.
-_Begin: TypeAlias = Callable[[Batch, OnCommitted], None]
-_Soon: TypeAlias = Callable[[Callable[[], None]], None]  # calls back at the end of this tick
+type _Begin = Callable[[Batch, OnCommitted], None]
+type _Soon = Callable[[Callable[[], None]], None]  # calls back at the end of this tick
 
 
 def call_all(calls: Iterable[tuple[Callable[..., None], tuple[object, ...]]]) -> None:

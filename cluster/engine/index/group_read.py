@@ -12,7 +12,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from itertools import islice
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
 import msgspec
 import trio
@@ -24,18 +24,17 @@ from cluster.engine.index.rows import HeadRow, IndexReads, newest_body
 from cluster.engine.os_errors import StorageFailure
 from cluster.register.messages import WITHDRAWN, Withdraw
 
-_T = TypeVar("_T")
 _MAX_READS = 4096  # limit on outstanding reads
 _MAX_HEADS = 256  # in one read, which must not look like a hung call if every row costs a seek
 
-Read: TypeAlias = tuple[Callable[[IndexReads], Any], Callable[[Any, str], None]]  # work, done
+type Read = tuple[Callable[[IndexReads], Any], Callable[[Any, str], None]]  # work, done
 # The `done` of a read, its value, its failure if any, and whether that means that the drive is broken.
-Result: TypeAlias = tuple[Callable[[Any, str], None], Any, StorageFailure | None, bool]
-Deliver: TypeAlias = Callable[[list[Result]], None]
+type Result = tuple[Callable[[Any, str], None], Any, StorageFailure | None, bool]
+type Deliver = Callable[[list[Result]], None]
 # It must not block, and calls back on the Trio thread.
-_Begin: TypeAlias = Callable[[list[Read], Deliver], None]
-_Soon: TypeAlias = Callable[[Callable[[], None]], None]  # calls back at the end of this tick
-HeadReceiver: TypeAlias = Callable[["FoundHeads", list[RowKey], str], None]
+type _Begin = Callable[[list[Read], Deliver], None]
+type _Soon = Callable[[Callable[[], None]], None]  # calls back at the end of this tick
+type HeadReceiver = Callable[["FoundHeads", list[RowKey], str], None]
 
 
 class FoundHeads(msgspec.Struct, frozen=True):
@@ -52,7 +51,7 @@ class Prefetcher(Protocol):
 
     is_cold: bool
 
-    def measure(self, work: Callable[[IndexReads], _T], index: IndexReads) -> _T:
+    def measure[T](self, work: Callable[[IndexReads], T], index: IndexReads) -> T:
         """Runs lookups in a reader's thread, and updates `is_cold`."""
         ...
 
@@ -127,16 +126,16 @@ class GroupRead:
             self._prefetcher.discard(row)
         return self._heads.pop(row, None) is not None
 
-    def submit(
-        self, work: Callable[[IndexReads], _T], done: Callable[[_T | None, str], None]
+    def submit[T](
+        self, work: Callable[[IndexReads], T], done: Callable[[T | None, str], None]
     ) -> None:
         """Queues `work` to run on the index. `done(result, error)` is then called on the Trio thread."""
         self._waiting.append((work, done))
         self._pending += 1
         self._schedule()
 
-    def submit_scan(
-        self, work: Callable[[IndexReads], _T], done: Callable[[_T | None, str], None]
+    def submit_scan[T](
+        self, work: Callable[[IndexReads], T], done: Callable[[T | None, str], None]
     ) -> Withdraw:
         """Like `submit`, for work that reads many rows. It gets one slice of time; see IndexReads.has_time."""
         scan = _Scan((partial(_run_slice, work), done), self._launched)
@@ -153,22 +152,22 @@ class GroupRead:
             _, done = scan.read
             done(None, WITHDRAWN)
 
-    async def run(self, work: Callable[[IndexReads], _T]) -> _T:
+    async def run[T](self, work: Callable[[IndexReads], T]) -> T:
         """Runs `work` on the index and returns its result. Raises DriveError if the index cannot be read."""
         return await self._wait_for(self.submit, work)
 
-    async def run_scan(self, work: Callable[[IndexReads], _T]) -> _T:
+    async def run_scan[T](self, work: Callable[[IndexReads], T]) -> T:
         """Like `run`, with `submit_scan`. A cancellation withdraws the scan."""
         return await self._wait_for(self.submit_scan, work)
 
-    async def _wait_for(
-        self, submit: Callable[..., Withdraw | None], work: Callable[[IndexReads], _T]
-    ) -> _T:
+    async def _wait_for[T](
+        self, submit: Callable[..., Withdraw | None], work: Callable[[IndexReads], T]
+    ) -> T:
         """Passes `work` to `submit`, which is one of the two methods of that name, and waits for the result."""
         is_done = trio.Event()
         result: list[Any] = []
 
-        def done(value: _T | None, error: str) -> None:
+        def done(value: T | None, error: str) -> None:
             result.extend((value, error))
             is_done.set()
 
@@ -178,7 +177,7 @@ class GroupRead:
         finally:
             if withdraw is not None:
                 withdraw()
-        value: _T
+        value: T
         value, error = result
         if error:
             raise DriveError(error)
@@ -223,7 +222,7 @@ class GroupRead:
             self._hand_over(self._begin, reads)
         self._launch_scan()
 
-    def _measured(self, work: Callable[[IndexReads], _T]) -> Callable[[IndexReads], _T]:
+    def _measured[T](self, work: Callable[[IndexReads], T]) -> Callable[[IndexReads], T]:
         """Returns `work`, wrapped so that the prefetcher learns how long it waits for the disk."""
         return partial(self._prefetcher.measure, work) if self._prefetcher else work
 
@@ -285,7 +284,7 @@ class GroupRead:
         call_all((done, (None, self._failed)) for _, done in reads)
 
 
-def _run_slice(work: Callable[[IndexReads], _T], index: IndexReads) -> _T:
+def _run_slice[T](work: Callable[[IndexReads], T], index: IndexReads) -> T:
     index.begin_slice()
     return work(index)
 

@@ -49,6 +49,6 @@ def check_order(tree: str, keys: Sequence[Any], start: Any = None) -> None:
     if not keys:
         return
     with suppress(TypeError):  # keys of another table cannot be compared with these
-        if (start is None or start <= keys[0]) and all(map(lt, keys, keys[1:])):
+        if (start is None or start <= keys[0]) and all(map(lt, keys, keys[1:], strict=False)):
             return
     raise MisplacedPageError(tree)

@@ -41,7 +41,7 @@ class Losses(msgspec.Struct, frozen=True, array_like=True):
         firsts = (max(start, lost.start) for lost in self.ranges if start < lost.stop)
         return min((key for key in firsts if stop is None or key < stop), default=None)
 
-    def with_range(self, start: RowKey, stop: RowKey, ceiling_ms: int) -> "Losses":
+    def with_range(self, start: RowKey, stop: RowKey, ceiling_ms: int) -> Losses:
         """Adds a loss. System registers and objects get separate ranges, because different drives refill them."""
         ranges = self.ranges
         number = self.last_number
@@ -53,14 +53,14 @@ class Losses(msgspec.Struct, frozen=True, array_like=True):
                 ranges += (LostRange(number, first, end, ceiling_ms),)
         return replace(self, ranges=ranges, last_number=number)
 
-    def with_miscounted(self, start: RowKey, stop: RowKey) -> "Losses":
+    def with_miscounted(self, start: RowKey, stop: RowKey) -> Losses:
         """Widens `miscounted` to include the buckets of the rows in [start, stop)."""
         start = RowKey(bucket_of(start))
         stop = RowKey(bucket_of(stop) + b"\xff")
         first, end = self.miscounted or (start, stop)
         return replace(self, miscounted=(min(start, first), max(stop, end)))
 
-    def after_refill(self, starts: Mapping[int, RowKey]) -> "Losses":
+    def after_refill(self, starts: Mapping[int, RowKey]) -> Losses:
         """Advances the starts of the ranges with these numbers, and drops those that become empty."""
         advanced = (
             replace(lost, start=max(lost.start, starts.get(lost.number, lost.start)))

@@ -11,14 +11,12 @@ from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from cluster.base.ids import RowKey
 from cluster.engine.index.group_read import Result, read_heads
 from cluster.engine.index.rows import IndexReads
 from cluster.engine.index.threads import ReaderThread
 
-_T = TypeVar("_T")
 PREFETCH_THREADS = 7  # at most; each is started when it is first needed
 # For each page. An SSD is so much faster that more threads would only cost CPU time.
 _SEEK_SECONDS = 0.002
@@ -65,7 +63,7 @@ class PrefetchThreads:
         self.is_cold = False
         self._seeks = SeekLoad()
 
-    def measure(self, work: Callable[[IndexReads], _T], index: IndexReads) -> _T:
+    def measure[T](self, work: Callable[[IndexReads], T], index: IndexReads) -> T:
         """Runs lookups in a reader's thread, and updates `is_cold` by how long they have waited for the disk."""
         begun, blocks_before = _sample()
         result = work(index)

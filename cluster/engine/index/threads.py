@@ -3,7 +3,7 @@
 import queue
 import threading
 from collections.abc import Callable
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from cluster.base.threads import loop_calls
 from cluster.engine.index.group_commit import OnCommitted
@@ -13,13 +13,12 @@ from cluster.engine.index.rows import Batch
 from cluster.engine.os_errors import ErrorClass, StorageFailure, classify_error, explain_index_error
 from cluster.engine.running_calls import RunningCalls
 
-OnError: TypeAlias = Callable[[Exception], None]  # runs in the thread; the caller is notified too
+type OnError = Callable[[Exception], None]  # runs in the thread; the caller is notified too
 # A thread frees its connection's page cache after being idle for this long.
 _IDLE_SECONDS = 5.0
 # A reader keeps a cache of up to this size, so that periodic checks do not wake a sleeping disk.
 _POLLED_BYTES = 256 << 10
-_Commit: TypeAlias = tuple[Batch, OnCommitted]
-_T = TypeVar("_T")
+type _Commit = tuple[Batch, OnCommitted]
 
 
 class WriterThread:
@@ -130,7 +129,7 @@ class ReaderThread:
         self._thread.join()
 
 
-def _wait_for_work(handed: "queue.SimpleQueue[_T]", on_idle: Callable[[], None]) -> _T:
+def _wait_for_work[T](handed: queue.SimpleQueue[T], on_idle: Callable[[], None]) -> T:
     """Returns the next element of the queue, and calls `on_idle` once if it has to wait for several seconds."""
     try:
         return handed.get(timeout=_IDLE_SECONDS)

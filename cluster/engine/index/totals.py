@@ -32,7 +32,7 @@ _OF_A_ROW = (
     "{0}.tiered",
 )
 _INCREMENTS = ", ".join(f"{total} = usage.{total} + excluded.{total}" for total in _TOTALS)
-_DECREMENTS = ", ".join(map("{0} = {0} - {1}".format, _TOTALS, _OF_A_ROW))
+_DECREMENTS = ", ".join(map("{0} = {0} - {1}".format, _TOTALS, _OF_A_ROW, strict=False))
 
 
 def total_statements(concat: str) -> tuple[str, str]:

@@ -8,7 +8,7 @@ into the view `change`. An INSTEAD OF trigger for each kind of change then updat
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 import apsw
 
@@ -109,7 +109,7 @@ _STATEMENTS = {
 }
 _PADDING = [(None,) * (_COLUMNS - length) for length in range(_COLUMNS + 1)]
 
-Change: TypeAlias = tuple[Any, ...]  # the kind, followed by the trigger's arguments
+type Change = tuple[Any, ...]  # the kind, followed by the trigger's arguments
 
 
 def create_triggers(db: apsw.Connection) -> None:

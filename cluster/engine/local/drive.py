@@ -4,7 +4,6 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Seque
 from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
@@ -77,7 +76,6 @@ from cluster.register.messages import ReplyTo, Request, Withdraw
 
 _WITHOUT_INDEX = frozenset({DriveState.FAULTY, DriveState.EXHAUSTED, DriveState.MOVING})
 _NOTE_SECONDS = 30.0
-_T = TypeVar("_T")
 
 
 class LocalDrive(IndexedDrive):
@@ -221,11 +219,11 @@ class LocalDrive(IndexedDrive):
             self.drive_id, directory.sibling_commits, check if is_copied else None
         )
 
-    async def examine_copy(self, work: Callable[[CopiedShards], _T]) -> _T:
+    async def examine_copy[T](self, work: Callable[[CopiedShards], T]) -> T:
         """Runs `work` on the committed rows in a thread. Raises DriveError, or what `work` raises."""
         root = self.directory.root
 
-        def examine() -> _T:
+        def examine() -> T:
             with closing(self.directory.open_reader()) as index:
                 return work(CopiedShards(root, self._cluster, self._files, index))
 

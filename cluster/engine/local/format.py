@@ -181,7 +181,7 @@ def inspect_directory(path: DriveLocation) -> FoundDirectory:
         return _inspect_url(path)
     try:
         mode = path.stat().st_mode
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return FoundDirectory(path=path, content=DirectoryContent.ABSENT, detail="does not exist")
     if not stat.S_ISDIR(mode):
         return FoundDirectory(

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import apsw
 import attrs
@@ -30,7 +30,6 @@ from cluster.engine.local.shards.files import shard_path
 from cluster.engine.local.space.ballast import BALLAST_FILE
 from cluster.engine.os_errors import ErrorClass, classify_error
 
-_T = TypeVar("_T")
 _LOG_FILE = f"{INDEX_FILE}-wal"
 _TREES = "trees"  # not a file, but the tables of the index
 _ORDER = (*SMALL_FILES, BALLAST_FILE, JOURNAL_FILE, _LOG_FILE, INDEX_FILE, _TREES)
@@ -92,7 +91,7 @@ class LocalMedium:
         try:
             for _ in check_shard(self._directory.root, self._cluster, row, self._files, buffer):
                 pass
-        except (ShardCorruptError, ShardMissingError, OSError):
+        except ShardCorruptError, ShardMissingError, OSError:
             return False
         return True
 
@@ -104,7 +103,7 @@ class LocalMedium:
             if not (classify_error(error) is ErrorClass.FULL or isinstance(error, PermissionError)):
                 raise
 
-    async def _read(self, work: Callable[[], _T]) -> _T:
+    async def _read[T](self, work: Callable[[], T]) -> T:
         """Runs `work` in a thread with low I/O priority."""
         return await self._threads.run(low_priority()(work), may_take_long=True)
 
@@ -120,7 +119,7 @@ class LocalMedium:
             if name in SMALL_FILES:
                 return self._examine_small_file(name)
             return self._examine_replaceable_file(name, offset)
-        except (FileNotFoundError, PermissionError):  # neither says anything about the disk
+        except FileNotFoundError, PermissionError:  # neither says anything about the disk
             return _Finding()
 
     def _examine_journal(self) -> _Finding:

@@ -85,7 +85,7 @@ class DriveClaim:
             Path(f"/proc/{former.pid}/fd/{former.fd}").readlink()
         except PermissionError:
             return False  # it runs as another user
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             pass
         return True
 
@@ -158,7 +158,7 @@ def _decode(content: bytes) -> _Owner | None:
     """Returns the owner that a lock file names, or None if it is empty or damaged."""
     try:
         return msgspec.json.decode(content[:_OWNER_BYTES], type=_Owner)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

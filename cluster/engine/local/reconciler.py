@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import TypeAlias
 
 import trio
 
@@ -39,7 +38,7 @@ _MAX_KEPT = 4096  # further incomplete files are left to the scan after the next
 _KEPT_SECONDS = 10.0  # interval at which the kept files are reviewed
 _SAVE_SECONDS = 10.0  # interval at which progress is saved
 
-File: TypeAlias = tuple[DataId, int, Path]
+type File = tuple[DataId, int, Path]
 
 
 class Reconciler:

@@ -1,7 +1,7 @@
 """The interface between a local drive and its scrubber, which cluster.healing.scrubber implements."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol
 
 import attrs
 
@@ -18,8 +18,8 @@ from cluster.register.acceptor import Acceptor
 
 # Verifies the next piece of a shard's data, and returns the bytes read, or None at the end. It raises the errors of
 # Drive.read_blocks, and queues a damaged shard for repair.
-ShardCheck: TypeAlias = Callable[[], Awaitable[int | None]]
-FileCursor: TypeAlias = tuple[str, int]  # the name of a file of the drive, and an offset in it
+type ShardCheck = Callable[[], Awaitable[int | None]]
+type FileCursor = tuple[str, int]  # the name of a file of the drive, and an offset in it
 FIRST_FILE: FileCursor = ("", 0)
 
 

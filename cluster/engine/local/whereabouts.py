@@ -96,7 +96,7 @@ def read_whereabouts(root: Path) -> Whereabouts | None:
     """Returns what a drive has recorded, or None if its file is missing or damaged. Raises OSError."""
     try:
         return msgspec.json.decode((root / WHEREABOUTS_FILE).read_bytes(), type=Whereabouts)
-    except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+    except FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError:
         return None
     except OSError as error:
         if not is_disk_error(error):

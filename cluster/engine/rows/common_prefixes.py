@@ -1,7 +1,6 @@
 """Pure logic for listings with a delimiter, which returns one row per common prefix and skips the others."""
 
 from collections.abc import Callable
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -15,7 +14,7 @@ _FIRST_ROWS = 16
 _SEEK_ROWS = 4  # rows per read while the common prefixes are large
 
 # Takes a start, a stop and a limit, and returns rows and the next cursor.
-ScanPage: TypeAlias = Callable[[RowKey, RowKey | None, int], tuple[list[ScanRow], RowKey | None]]
+type ScanPage = Callable[[RowKey, RowKey | None, int], tuple[list[ScanRow], RowKey | None]]
 
 
 def roll_up(

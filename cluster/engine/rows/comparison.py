@@ -6,7 +6,6 @@ The messages are defined in register.anti_entropy.
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
-from typing import TypeAlias
 
 import trio
 from msgspec.structs import replace
@@ -68,7 +67,7 @@ _SEARCH_READS = 64
 _SEARCHED_ROWS = 64
 
 
-AntiEntropyRequest: TypeAlias = (
+type AntiEntropyRequest = (
     GetBallots
     | Purge
     | Install
@@ -82,8 +81,8 @@ AntiEntropyRequest: TypeAlias = (
     | DropFences
     | ReadHoldings
 )
-PageRequest: TypeAlias = Sync | ListHints | ListRows
-NamesRows: TypeAlias = GetBallots | Purge | DropHints | DropUnneeded
+type PageRequest = Sync | ListHints | ListRows
+type NamesRows = GetBallots | Purge | DropHints | DropUnneeded
 
 
 class RowComparison:

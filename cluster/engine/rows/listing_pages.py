@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Sequence, Set as AbstractSet
 from functools import partial
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -31,7 +30,7 @@ from cluster.register.messages import (
 )
 from cluster.register.partitions import family_of
 
-_RowsAndCursor: TypeAlias = tuple[list[ScanRow], RowKey | None]
+type _RowsAndCursor = tuple[list[ScanRow], RowKey | None]
 _DURABLE = 0  # batch number for rows read from the index, which are always durable
 _SAMPLED_HINTS = 64
 _UPLOADS_AT_A_TIME = 32  # each may cost a lookup

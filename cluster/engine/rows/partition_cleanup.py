@@ -9,7 +9,6 @@ shards at a position that the layout has given back to the drive are kept, since
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TypeAlias
 
 import attrs
 import trio
@@ -26,7 +25,7 @@ from cluster.register.holdings import TAG_BITS, Holdings
 from cluster.register.keys import AFTER_SYSTEM
 
 _AT_A_TIME = 256  # shards, entries or rows
-RemoveShards: TypeAlias = Callable[[Sequence[ShardRow]], Awaitable[None]]
+type RemoveShards = Callable[[Sequence[ShardRow]], Awaitable[None]]
 
 
 @attrs.define

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from itertools import groupby
 from operator import itemgetter
-from typing import TypeAlias, TypeVar
 
 import trio
 from msgspec.structs import replace
@@ -24,9 +23,8 @@ from cluster.engine.rows.queues.repair_queue import measure_backlog
 from cluster.engine.rows.registers import Registers
 from cluster.erasure.shard_format import ShardHeader
 
-_T = TypeVar("_T")
-ShardKey: TypeAlias = tuple[DataId, int]  # data id and position
-_DueGarbage: TypeAlias = tuple[DataId, int, list[ShardRow]]  # data id, due time, shards
+type ShardKey = tuple[DataId, int]  # data id and position
+type _DueGarbage = tuple[DataId, int, list[ShardRow]]  # data id, due time, shards
 BEING_WRITTEN = "the shard is still being written, or removed again"
 ROW_CORRUPT = "the shard's row fails its checksum"
 _GARBAGE_PAGE = 256  # bodies
@@ -70,11 +68,11 @@ class ShardRows:
         layout = self._registers.holdings.layout
         return not self._commits.failed and layout is not None and layout.code_change is not None
 
-    async def read(self, work: Callable[[IndexReads], _T]) -> _T:
+    async def read[T](self, work: Callable[[IndexReads], T]) -> T:
         """Runs a read on the index. Raises DriveError."""
         return await self._reads.run(work)
 
-    async def scan(self, work: Callable[[IndexReads], _T]) -> _T:
+    async def scan[T](self, work: Callable[[IndexReads], T]) -> T:
         """Runs a read of many rows, for which no lookup has to wait. Raises DriveError."""
         return await self._reads.run_scan(work)
 

@@ -68,7 +68,7 @@ async def ask_ballots(
         ballots: Sequence[Ballot | None] = [None] * len(request.rows)
         if isinstance(reply, HeldBallots) and len(reply.ballots) == len(ballots):
             ballots = reply.ballots
-        answers += map(partial(HeldRow, drive), request.rows, ballots)
+        answers += map(partial(HeldRow, drive), request.rows, ballots, strict=False)
     return answers
 
 

@@ -8,7 +8,6 @@ that lags behind its fence was really rolled back, and is not merely in the midd
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
@@ -36,10 +35,8 @@ _STEP_SECONDS = 20.0  # per step; the total has no limit, because it grows with 
 _RETRY_SECONDS = 0.2
 _AT_ONCE = 64  # buckets
 
-_T = TypeVar("_T")
 
-
-async def retry_while_unavailable(step: Callable[[], Awaitable[_T]]) -> _T:
+async def retry_while_unavailable[T](step: Callable[[], Awaitable[T]]) -> T:
     """Retries a step until it succeeds. After 20 seconds, raises UnavailableError with the last failure's reason."""
     reason = "the drives do not answer"
     with trio.move_on_after(_STEP_SECONDS):

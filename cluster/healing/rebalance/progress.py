@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 import trio
@@ -34,7 +34,7 @@ _RATE_SECONDS = 10.0  # no rate is given for a shorter time
 _STALLED_SECONDS = 60.0  # nor after this long without progress
 
 # Why no position is moving although some should. It is empty if they are moving, or are about to.
-Obstacle: TypeAlias = Literal["", "drives", "space"]
+type Obstacle = Literal["", "drives", "space"]
 
 
 class RecodingProgress(msgspec.Struct, frozen=True, array_like=True):

@@ -488,7 +488,7 @@ class Rebalancer:
         try:
             assignment = await self._runtime.offload(partial(plan_assignment, layout))
             planned = with_plan(layout, assignment)
-        except (ShortageError, WrongStepError):  # there are too few drives, or nothing to change
+        except ShortageError, WrongStepError:  # there are too few drives, or nothing to change
             self._planned_for = inputs
             return
         await self._propose_after(layout, planned)

@@ -254,7 +254,7 @@ class Completion:
             part = await find_queued_part(self._registers, shard)
         except StaleBucketError:  # background work gets this only for deleted buckets
             return True
-        except (QuorumError, DriveError):
+        except QuorumError, DriveError:
             return target is not None and await self._leave_behind(copier, layout, target, shard)
         if part is None or await self._is_excused(drive, target, shard):
             return True

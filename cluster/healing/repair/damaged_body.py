@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, 
 from contextlib import suppress
 from functools import partial
 from itertools import combinations, islice
-from typing import TypeVar
 
 import trio
 
@@ -30,8 +29,6 @@ from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_read import MOST_COMBINATIONS, Piece, Plain, assemble
 from cluster.register.records import Part
 from cluster.topology.stopping import drives_on
-
-_T = TypeVar("_T")
 
 
 def find_written_off(layout: Layout, dropped: Collection[DriveId]) -> set[DriveId]:
@@ -190,7 +187,7 @@ class DamagedBody:
             return first | await self._read_run(drive, header, run[len(run) // 2 :])
         return dict(zip(run, blocks, strict=True))
 
-    async def _ask(self, drive: Drive, read: Callable[[], Awaitable[_T]]) -> _T:
+    async def _ask[T](self, drive: Drive, read: Callable[[], Awaitable[T]]) -> T:
         """Returns the result of a read from a drive, and notes whether the drive has given a definite answer.
 
         That a shard is missing or corrupt is a definite answer, and is raised as such. After any other failure or a

@@ -89,7 +89,7 @@ async def _find_part(copier: Copier, body: LackingBody) -> Part | None:
     """Returns a queued body's description, or None if no readable record refers to it. Raises UnavailableError."""
     try:
         return await find_queued_part(copier.registers, body.repair)
-    except (StaleBucketError, CorruptError):  # the bucket is deleted, or the part list is lost
+    except StaleBucketError, CorruptError:  # the bucket is deleted, or the part list is lost
         return None
 
 

@@ -12,7 +12,6 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
-from typing import TypeAlias
 
 import attrs
 import trio
@@ -46,7 +45,7 @@ _CODERS = 2  # more threads would only compete with clients for the interpreter
 _LOCATE_SECONDS = 5.0  # enough for a hard disk to read the inodes of a page of the repair queue
 _KEPT_BYTES = 256 * 1024  # a last chunk up to this size is sent with `close`, saving a call
 # The blocks of each lost shard, and the digests of the part.
-_Rebuilt: TypeAlias = tuple[list[list[Blob]], bytes]
+type _Rebuilt = tuple[list[list[Blob]], bytes]
 
 
 @attrs.define

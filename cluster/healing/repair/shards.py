@@ -11,7 +11,6 @@ A repair never changes a record. It only restores shards where the record says t
 
 import math
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from typing import TypeAlias
 
 import attrs
 import msgspec
@@ -55,9 +54,9 @@ _LARGE_BYTES = 8 << 20  # a smaller body counts as a fraction of one in `repairs
 _TAKEOVER_FRACTION = 0.05
 
 
-AfterRound: TypeAlias = Callable[[Collection[DataId]], Awaitable[None]]
+type AfterRound = Callable[[Collection[DataId]], Awaitable[None]]
 # For each position, the bodies whose shard its drive lacks, or None if the drive has not responded.
-_LackingByPosition: TypeAlias = Mapping[int, Collection[DataId] | None]
+type _LackingByPosition = Mapping[int, Collection[DataId] | None]
 
 
 class BeyondRepair(msgspec.Struct, frozen=True):

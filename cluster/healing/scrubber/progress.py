@@ -7,7 +7,6 @@ the same from scan to scan, so that each shard is verified at regular intervals.
 """
 
 from random import Random
-from typing import TypeAlias
 
 import msgspec
 
@@ -16,7 +15,7 @@ from cluster.drives.drive import ScrubStatus
 from cluster.drives.scrub_window import ScrubWindow
 
 ROWS, LATE_SHARDS, EARLY_SHARDS, OVER = range(4)  # the phases of a scan, in order
-ScrubCursor: TypeAlias = tuple[int, bytes]  # the phase, and the row key or data id reached in it
+type ScrubCursor = tuple[int, bytes]  # the phase, and the row key or data id reached in it
 _START: ScrubCursor = (ROWS, b"")
 RESTART = -1  # differs from every request of the cluster, so that a new scan is due
 _MARKS = 16  # timestamps that are recorded during one scan

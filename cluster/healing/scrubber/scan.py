@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from operator import attrgetter
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 import trio
@@ -46,7 +46,6 @@ _GROUP_SECONDS = 0.25
 _LATE_SHARD_MS = 60_000  # a shard may still arrive this long after its PUT
 _SAVE_SECONDS = 60.0  # between two commits of the checkpoint
 
-_T = TypeVar("_T")
 _decoder = msgspec.msgpack.Decoder(ScrubCheckpoint)
 _VERIFIED = CounterMeter("scrub_verified_bytes_total", "Bytes that the scrubbers have verified.")
 
@@ -321,15 +320,15 @@ class Scrubber:
             while (moved := await check()) is not None:
                 await self._pace(moved, begun)
                 begun = trio.current_time()
-        except (ShardCorruptError, ShardMissingError):
+        except ShardCorruptError, ShardMissingError:
             # It is in the repair queue now, unless it was collected meanwhile.
             if await self._rows.find(row.data_id, row.position) is not None:
                 self._checkpoint.corruptions += 1
 
-    async def _read_index(self, work: Callable[[SqlChecks[Any]], _T]) -> _T:
+    async def _read_index[T](self, work: Callable[[SqlChecks[Any]], T]) -> T:
         """Runs `work` in a thread of low priority, on a connection of its own to the index."""
 
-        def run() -> _T:
+        def run() -> T:
             with low_priority(), closing(self._open_index()) as index:
                 return index.run(work)
 

@@ -10,7 +10,6 @@ the last commits of its drives. The *watermarks* of a node are the last commits 
 
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -34,8 +33,6 @@ _REFUSED = CounterMeter(
     "Attempts to connect by a copy of a node, such as one on restored drives or in a cloned machine.",
     "peer",
 )
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 
 
 class CopyRefused(msgspec.Struct, frozen=True):
@@ -229,7 +226,7 @@ def make_copy_guard(core: Core) -> CopyGuard:
     )
 
 
-def _remember(recent: OrderedDict[_K, _V], key: _K, value: _V, limit: int) -> None:
+def _remember[K, V](recent: OrderedDict[K, V], key: K, value: V, limit: int) -> None:
     """Stores an entry as the newest, and drops the oldest if there are more than `limit`."""
     recent[key] = value
     recent.move_to_end(key)

@@ -10,7 +10,7 @@ import socket
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import trio
@@ -34,7 +34,6 @@ SOCKETS_PER_GATEWAY = 4
 # A slow upload holds one stream per drive. The limit on client connections already bounds their number.
 _MAX_STREAMS = 1 << 20
 
-_T = TypeVar("_T")
 _Serve = Callable[[CallStream], Awaitable[None]]
 
 
@@ -61,10 +60,10 @@ class GatewayChannel:
         self.handover = SocketHandover(sockets[-1])
         self._for_traffic = {Traffic.CALLS: calls, Traffic.SHARDS: shards}
 
-    async def run(
+    async def run[T](
         self,
-        requests: msgspec.msgpack.Decoder[_T],
-        answer: Callable[[_T], Awaitable[object]],
+        requests: msgspec.msgpack.Decoder[T],
+        answer: Callable[[T], Awaitable[object]],
         emit: Emit,
         serve_drives: _Serve = trio.aclose_forcefully,
     ) -> None:
@@ -110,7 +109,7 @@ class GatewayChannel:
         serve = self._serve_control if is_control else self._serve_drives
         await serve(stream)
 
-    async def ask(self, request: Any, replies: msgspec.msgpack.Decoder[_T]) -> _T:
+    async def ask[T](self, request: Any, replies: msgspec.msgpack.Decoder[T]) -> T:
         """Sends a control request, and waits for its reply without a deadline. Raises TransportError.
 
         After a success, the stream is kept for the next request, unless another one is kept already.

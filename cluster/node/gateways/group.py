@@ -8,7 +8,7 @@ import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import attrs
 import trio
@@ -33,7 +33,6 @@ _POLLS = 6  # they are counted, so that a pause of the whole machine costs only 
 _RECENT_SECONDS = 5.0
 _RECENT_QUERIES = 1024
 
-_R = TypeVar("_R")
 
 SendQuery = Callable[[EncodedQuery], Awaitable[bytes]]  # raises TransportError
 SendState = Callable[[NodeState], Awaitable[GatewayReport]]  # raises TransportError
@@ -154,9 +153,9 @@ class GatewayGroup:
         while self._recent and self._recent[0][0] < trio.current_time() - _RECENT_SECONDS:
             self._recent.popleft()
 
-    async def ask(self, query: ProcessQuery[_R]) -> dict[int, _R]:
+    async def ask[R](self, query: ProcessQuery[R]) -> dict[int, R]:
         """Returns the answers of the gateways by their numbers. Those that take more than 2 s are left out."""
-        answers: dict[int, _R] = {}
+        answers: dict[int, R] = {}
         self._forget_old_queries()
         self._recent.append((trio.current_time(), query))
 

@@ -5,7 +5,7 @@ sends its whole state rather than a delta, so a gateway that starts late or miss
 """
 
 from collections.abc import Mapping
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import attrs
 import msgspec
@@ -94,7 +94,7 @@ class ProcessReport(msgspec.Struct, frozen=True, kw_only=True):
     is_dispensable: bool
 
 
-HealthCheckName: TypeAlias = Literal["ready", "can_write", "can_read", "can_stop", "is_declared"]
+type HealthCheckName = Literal["ready", "can_write", "can_read", "can_stop", "is_declared"]
 
 
 class CheckHealth(msgspec.Struct, frozen=True, tag=True):
@@ -157,7 +157,7 @@ class DriveActivity(msgspec.Struct, frozen=True, tag=True):
     bodies: tuple[DataId, ...] = ()
 
 
-FileRequest: TypeAlias = BeginLease | SyncLease | EndLease | DriveActivity
+type FileRequest = BeginLease | SyncLease | EndLease | DriveActivity
 
 
 class FileRequests(msgspec.Struct, frozen=True, tag=True):
@@ -177,7 +177,7 @@ class FileReply(msgspec.Struct, frozen=True):
     in_group: bool = False  # the file of the granted lease is to be synced with SyncLease
 
 
-GatewayRequest: TypeAlias = CheckHealth | ExecuteAdmin | AnswerChallenge
+type GatewayRequest = CheckHealth | ExecuteAdmin | AnswerChallenge
 
 
 class StorageReply(msgspec.Struct, frozen=True):

@@ -9,7 +9,7 @@ The key is derived from the secret with HKDF-SHA256. A reply is bound to its que
 """
 
 from random import Random
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -25,7 +25,6 @@ from cluster.state.secrets import identify_key
 
 QUERY_PREFIX: Final = b"storectl-seed/1"
 MEMBER_QUERY_PREFIX: Final = b"storectl-member/1"
-_T = TypeVar("_T")
 _NONCE_BYTES = 12
 # The recipient of a query can test guesses offline, so a secret must be random. These limits catch the obvious cases.
 _MIN_LENGTH = 32
@@ -128,13 +127,13 @@ class ClusterSecret:
         """Returns the reply to a message, or None if it cannot be verified."""
         return self._decode(reply_untrusted, message, _MEMBER_REPLY)
 
-    def _decode(
-        self, data: bytes, associated: bytes, decoder: "msgspec.msgpack.Decoder[_T]"
-    ) -> _T | None:
+    def _decode[T](
+        self, data: bytes, associated: bytes, decoder: msgspec.msgpack.Decoder[T]
+    ) -> T | None:
         """Decrypts and decodes a message, or returns None if it is forged or malformed."""
         try:
             return decoder.decode(self._decrypt(data, associated) or b"")
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             return None
 
     def _encrypt(self, plain: bytes, associated: bytes, rng: Random) -> bytes:
@@ -144,5 +143,5 @@ class ClusterSecret:
     def _decrypt(self, data: bytes, associated: bytes) -> bytes | None:
         try:
             return self._cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], associated)
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             return None

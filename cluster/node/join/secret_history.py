@@ -29,7 +29,7 @@ class SecretHistory:
     current: bytes
     noted: Mapping[bytes, int] | None
 
-    def with_current(self, layout: Layout) -> "SecretHistory":
+    def with_current(self, layout: Layout) -> SecretHistory:
         """Returns the history that includes the current secret.
 
         Without a history, the secret counts as newer than the revocations only if the layout lists a revoked secret
@@ -63,7 +63,7 @@ def read_secret_history(state: StateDirectory, current: bytes) -> SecretHistory:
         stored = read_mirrored(state.path / CLUSTER_SECRETS_FILE)
         by_hex = msgspec.json.decode(stored, type=dict[str, int])
         noted = {bytes.fromhex(secret): before for secret, before in by_hex.items()}
-    except (OSError, ValueError, msgspec.DecodeError):
+    except OSError, ValueError, msgspec.DecodeError:
         return SecretHistory(current, None)
     return SecretHistory(current, noted)
 

@@ -9,7 +9,7 @@ member that admits the node then checks that no object needs the old drives (clu
 """
 
 from collections.abc import Collection, Sequence
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import attrs
 
@@ -49,7 +49,7 @@ class Denied:
     reason: str
 
 
-Verdict: TypeAlias = Permitted | Denied
+type Verdict = Permitted | Denied
 
 
 def find_predecessor(

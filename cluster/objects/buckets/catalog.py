@@ -17,7 +17,6 @@ listing returns summaries, which have a cache of their own, and only a few recor
 import contextlib
 import sys
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 import attrs
 import msgspec
@@ -78,7 +77,6 @@ _CHANGING_BYTES = (
 _MAX_TRIES = 8
 _MAX_CHANGE_TRIES = 32  # each concurrent change can cost two of them
 _ABANDONED_SECONDS = 60.0  # after this time a lookup removes the mark of an unfinished change
-_T = TypeVar("_T")
 
 
 @attrs.define
@@ -125,9 +123,9 @@ class Buckets:
         self._observers: list[Callable[[Bucket], None]] = []
         self._era = 0  # an era that began before any later read of a record
 
-    async def retry_after_fence(
-        self, bucket: Bucket, operation: Callable[[Bucket], Awaitable[_T]]
-    ) -> _T:
+    async def retry_after_fence[T](
+        self, bucket: Bucket, operation: Callable[[Bucket], Awaitable[T]]
+    ) -> T:
         """Runs an operation on a bucket. If a fence refuses it, looks the bucket up again and retries.
 
         A fence remains after a change of the versioning mode, and after a deletion that found the bucket not empty.

@@ -92,7 +92,7 @@ class Deletions:
             await write_bucket(
                 self._registers, name, restored, HeadIs(version_ballot=version_ballot)
             )
-        except (PreconditionError, StaleBucketError):  # another node has finished it
+        except PreconditionError, StaleBucketError:  # another node has finished it
             return await self._read_result(name, version_ballot)
         return False
 

@@ -18,7 +18,7 @@ class BucketIterator:
         self._page = deque[Bucket]()
         self._after = ""
 
-    def __aiter__(self) -> "BucketIterator":
+    def __aiter__(self) -> BucketIterator:
         return self
 
     async def __anext__(self) -> Bucket:

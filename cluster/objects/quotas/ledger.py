@@ -49,7 +49,7 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
             return bucket.quota is not None and bucket.bucket_id in self.buckets
         return bucket.quota is None
 
-    def with_user_quota(self, name: str, quota: Quota) -> "Ledger":
+    def with_user_quota(self, name: str, quota: Quota) -> Ledger:
         """Returns the ledger with a user's quota replaced. An unlimited quota removes the user's entry."""
         users = dict(self.users)
         users.pop(name, None)
@@ -57,12 +57,12 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
             users[name] = quota
         return msgspec.structs.replace(self, users=users)
 
-    def with_buckets(self, buckets: Iterable[BucketSummary]) -> "Ledger":
+    def with_buckets(self, buckets: Iterable[BucketSummary]) -> Ledger:
         """Returns the ledger with entries for these buckets."""
         added = {bucket.bucket_id: LedgerEntry(bucket.creator, reserved=(0,)) for bucket in buckets}
         return msgspec.structs.replace(self, buckets=self.buckets | added)
 
-    def without(self, buckets: Iterable[BucketSummary]) -> "Ledger":
+    def without(self, buckets: Iterable[BucketSummary]) -> Ledger:
         """Returns the ledger without these buckets."""
         gone = {bucket.bucket_id for bucket in buckets}
         others = {name: entry for name, entry in self.buckets.items() if name not in gone}

@@ -29,10 +29,10 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
     bytes: int = 0
     objects: int = 0
 
-    def __add__(self, other: "Usage") -> "Usage":
+    def __add__(self, other: Usage) -> Usage:
         return Usage(self.bytes + other.bytes, self.objects + other.objects)
 
-    def __sub__(self, other: "Usage") -> "Usage":
+    def __sub__(self, other: Usage) -> Usage:
         return Usage(self.bytes - other.bytes, self.objects - other.objects)
 
 

@@ -83,7 +83,7 @@ class Piece(msgspec.Struct, frozen=True):
         """The positions of the part's shards, beginning with the k that need no decoding."""
         return shard_positions(self.part.codec, self.part.k + self.part.m)
 
-    def split(self, stripes: int) -> "tuple[Piece, Piece | None]":
+    def split(self, stripes: int) -> tuple[Piece, Piece | None]:
         """Returns up to `stripes` stripes from the first chunk of the piece, and the remainder or None."""
         per_chunk = self.shape.stripes_per_chunk
         stripes = min(stripes, per_chunk - self.run.start % per_chunk)
@@ -91,7 +91,7 @@ class Piece(msgspec.Struct, frozen=True):
             return self, None
         return replace(self, run=self.run[:stripes]), replace(self, run=self.run[stripes:])
 
-    def last(self, size: int) -> "Piece":
+    def last(self, size: int) -> Piece:
         """Returns the piece that covers only the last `size` requested bytes."""
         low = min(self.high, self.stop) - size
         return replace(self, low=low, run=range(low // self.shape.stripe_bytes, self.run.stop))

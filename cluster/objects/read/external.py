@@ -43,7 +43,7 @@ class ExternalObject:
             reader = await self._data.open(
                 self._bucket, self._key, self.version, range(start, stop)
             )
-        except (UnavailableError, CorruptError):
+        except UnavailableError, CorruptError:
             if (moved := await reopen(start)) is None:
                 raise
             return moved

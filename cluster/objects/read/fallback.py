@@ -5,7 +5,6 @@ to a tier.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeAlias
 
 import attrs
 
@@ -13,7 +12,7 @@ from cluster.base.errors import ClusterError, CorruptError, UnavailableError
 from cluster.objects.model import Reader
 
 # Returns a reader for the bytes from an offset on, or None if they are in no place that has not been tried.
-Reopen: TypeAlias = Callable[[int], Awaitable[Reader | None]]
+type Reopen = Callable[[int], Awaitable[Reader | None]]
 
 
 @attrs.define

@@ -292,7 +292,7 @@ async def open_pieces(
     pieces: list[Piece],
     shared: Mapping[DataId, RegisterRef],
     shards: Mapping[int, bytes] | None = None,
-) -> "PartsReader":
+) -> PartsReader:
     """Returns a PartsReader that has verified its first bytes. Raises UnavailableError or CorruptError."""
     reader = PartsReader(context, ref, pieces, shared, shards)
     with context.wait_meter:
@@ -467,7 +467,7 @@ class PartsReader:
             self._window.update(self._window.stripes, self._waited)
             self._waited = 0.0
 
-    async def _reserve_run(self, seconds: float = math.inf) -> "_Run":
+    async def _reserve_run(self, seconds: float = math.inf) -> _Run:
         """Reserves memory for the next run. Raises OverloadedError after `seconds`."""
         piece, rest = self._split_next()
         await self._context.buffers.reserve(self._requester, piece.held_bytes, seconds=seconds)
@@ -487,7 +487,7 @@ class PartsReader:
         row = self._shared.get(part.data_id, self._ref).row
         return self._context.drives_for(row)[: part.k + part.m]
 
-    def _add_run(self, piece: Piece, rest: Piece | None) -> "_Run":
+    def _add_run(self, piece: Piece, rest: Piece | None) -> _Run:
         """Replaces the next piece by its `rest`, and returns a run for `piece`, whose memory must be reserved."""
         self._pieces.pop()
         if rest is not None:
@@ -537,7 +537,7 @@ class PartsReader:
         round_trip = sorted(drive.cost for drive in self._drives_of(part))[: part.k][-1]
         return round_trip > runs * _RUN_SECONDS
 
-    async def _load(self, piece: Piece) -> "_Loaded":
+    async def _load(self, piece: Piece) -> _Loaded:
         """Reads a piece. The stripe digests of its part are remembered, so that they are read only once."""
         shards = self._shards
         self._shards = None
@@ -556,7 +556,7 @@ async def _load_piece(
     piece: Piece,
     shards: Mapping[int, bytes] | None,
     digests: bytes | None = None,
-) -> "_Loaded":
+) -> _Loaded:
     """Reads and verifies a piece of at most a chunk. The caller must have reserved its memory, unless it is small.
 
     `shards` came with the record, and save the read if they suffice. `digests` are those of the part's stripes, if an

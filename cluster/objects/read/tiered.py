@@ -114,7 +114,7 @@ def _start_reading(
     stop: int,
     find_current: FindCurrent | None,
     on_loss: OnLoss | None = None,
-) -> "_CopyReader":
+) -> _CopyReader:
     assert version.tiered is not None
     download = _Download(context, Frames(version.tiered, version.size), start, stop, find_current)
     context.nursery.start_soon(download.run, on_loss)

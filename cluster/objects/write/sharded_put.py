@@ -210,7 +210,7 @@ async def _store_short_body(
 
 async def _begin_long_body(
     write: _BodyWrite, choice: TargetChoice, target: Target, first: ReceivedChunk
-) -> tuple["_Attempt", bytes]:
+) -> tuple[_Attempt, bytes]:
     """Writes the first buffer of a body. It tries `target` first, and then whatever else `choice` offers.
 
     Returns the attempt whose drives have taken it, and the bytes at the end of the buffer that are not written yet.
@@ -351,7 +351,7 @@ class _Attempt:
             raise
         return in_place, summary
 
-    async def _receive(self, send: "trio.MemorySendChannel[ReceivedChunk]", intake: Intake) -> None:
+    async def _receive(self, send: trio.MemorySendChannel[ReceivedChunk], intake: Intake) -> None:
         """Receives each chunk while the chunk before it is stored. A lease passes to `_add_all` with its chunk."""
         parity = self._header.m * self._header.block
         async with send:
@@ -371,7 +371,7 @@ class _Attempt:
                     chunk.lease.release()
                     raise
 
-    async def _add_all(self, receive: "trio.MemoryReceiveChannel[ReceivedChunk]") -> None:
+    async def _add_all(self, receive: trio.MemoryReceiveChannel[ReceivedChunk]) -> None:
         """Adds the chunks that `_receive` sends, and releases their leases."""
         async with receive:
             async for chunk in receive:

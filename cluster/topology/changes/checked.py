@@ -7,14 +7,10 @@ inside the compare-and-set on the layout, so the change only verifies that its r
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import wraps
-from typing import ParamSpec, TypeVar
 
 from cluster.layout.document import Layout
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.refusals import LayoutRefusedError
-
-_P = ParamSpec("_P")
-_R = TypeVar("_R")
 
 
 class OutdatedCheckError(LayoutRefusedError):
@@ -35,11 +31,11 @@ def as_checked(checked: Layout, change: Callable[[Layout], Layout]) -> Callable[
     return guarded
 
 
-def rechecking(operation: Callable[_P, Awaitable[_R]]) -> Callable[_P, Awaitable[_R]]:
+def rechecking[**P, R](operation: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
     """Repeats an operation after each OutdatedCheckError, which means that another operation has succeeded."""
 
     @wraps(operation)
-    async def repeat(*args: _P.args, **options: _P.kwargs) -> _R:
+    async def repeat(*args: P.args, **options: P.kwargs) -> R:
         while True:
             with suppress(OutdatedCheckError):
                 return await operation(*args, **options)

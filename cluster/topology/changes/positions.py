@@ -24,7 +24,6 @@ After a forced recovery, the rule of cluster.topology.changes.refilling applies 
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -63,7 +62,7 @@ class PositionRef(msgspec.Struct, frozen=True):
 
 
 # Returns what a position becomes in the next epoch, or raises LayoutRefusedError.
-PositionStep: TypeAlias = Callable[[Layout, PositionRef], Position]
+type PositionStep = Callable[[Layout, PositionRef], Position]
 
 
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):

@@ -28,7 +28,7 @@ class Demand:
     size: int  # the load that one position puts on its disk
     held: Mapping[int, int]  # the present number of positions on each disk that has any
 
-    def split(self) -> "Demand":
+    def split(self) -> Demand:
         """Returns the demand with twice as many partitions on the same disks."""
         held = {disk: 2 * count for disk, count in self.held.items()}
         return attrs.evolve(self, partitions=2 * self.partitions, size=self.size // 2, held=held)

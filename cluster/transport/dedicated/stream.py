@@ -28,7 +28,7 @@ class DedicatedStream(CallStream):
     """The stream of the connection's current RPC. Its methods wait only if the socket is full or empty."""
 
     def __init__(
-        self, tcp: trio.SocketStream, tls: TlsStream, on_end: "Callable[[DedicatedStream], None]"
+        self, tcp: trio.SocketStream, tls: TlsStream, on_end: Callable[[DedicatedStream], None]
     ) -> None:
         """`tls` must wrap `tcp`. `on_end` is called when the stream of an RPC is closed."""
         self._socket = tcp.socket

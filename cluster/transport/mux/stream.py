@@ -15,27 +15,27 @@ READ_BYTES = 256 * 1024  # the default limit of receive_some
 class Carrier(Protocol):
     """A connection that carries streams. Its methods never wait, and may be called after the connection is lost."""
 
-    def capacity(self, stream: "PeerStream") -> int:
+    def capacity(self, stream: PeerStream) -> int:
         """Returns how many bytes the stream may send now. If none, its `wake_sender` is called when that changes."""
         ...
 
-    def send(self, stream: "PeerStream", data: memoryview, *, end: bool) -> None:
+    def send(self, stream: PeerStream, data: memoryview, *, end: bool) -> None:
         """Copies and sends at most `capacity` bytes. `end` half-closes the stream after them."""
         ...
 
-    def send_now(self, stream: "PeerStream", data: bytes, *, close: bool) -> None:
+    def send_now(self, stream: PeerStream, data: bytes, *, close: bool) -> None:
         """Sends at most `capacity` bytes without waiting for other streams. With `close`, the same write closes it."""
         ...
 
-    def consumed(self, stream: "PeerStream", count: int) -> None:
+    def consumed(self, stream: PeerStream, count: int) -> None:
         """Records that the reader has consumed `count` bytes."""
         ...
 
-    def close_stream(self, stream: "PeerStream") -> None:
+    def close_stream(self, stream: PeerStream) -> None:
         """Closes the stream in both directions. Data that was already sent is still delivered."""
         ...
 
-    def reset_stream(self, stream: "PeerStream") -> None:
+    def reset_stream(self, stream: PeerStream) -> None:
         """Resets the stream. Data in flight may be lost."""
         ...
 

@@ -32,7 +32,7 @@ class QuicLink(Stream):
     """A QUIC connection that serves as a Trio Stream during the greeting, and as a Pipe afterwards."""
 
     def __init__(
-        self, core: MutualTlsConnection, address: Address, flush: Callable[["QuicLink"], None]
+        self, core: MutualTlsConnection, address: Address, flush: Callable[[QuicLink], None]
     ) -> None:
         """`flush` sends what `take_datagrams` returns."""
         self.core = core

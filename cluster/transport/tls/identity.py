@@ -35,7 +35,7 @@ class IdentityError(Exception):
 class ValidityError(IdentityError):
     """A genuine certificate has expired or is not valid yet. Since nodes renew theirs, this suggests a wrong clock."""
 
-    def __init__(self, reason: str, name: "PeerName") -> None:
+    def __init__(self, reason: str, name: PeerName) -> None:
         super().__init__(f"{reason}: compare the clocks")
         self.name = name  # the name in the certificate
 
@@ -281,7 +281,7 @@ def _find_issuer(leaf: x509.Certificate, anchors: Sequence[x509.Certificate]) ->
     for anchor in anchors:
         try:
             leaf.verify_directly_issued_by(anchor)
-        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
             continue
         return anchor
     raise IdentityError("the certificate was not signed by the authority of this cluster")

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import attrs
 import trio
@@ -28,7 +28,6 @@ DIRECTORIES = EntryKind("directory", LdapSettings)
 ENTRY_NAME = "ldap"  # there is one directory
 NO_DIRECTORY = "the store has no LDAP directory: connect one with `storectl ldap set`"
 _THREADS = 12  # more than the sign-ins that run at a time
-_T = TypeVar("_T")
 
 
 @attrs.frozen
@@ -69,14 +68,14 @@ class LdapClient:
         """Raises ConfigError if the library is missing, or cannot use the filters or the certificates."""
         await trio.to_thread.run_sync(_check_settings, settings, limiter=self._threads)
 
-    async def run(
+    async def run[T](
         self,
         access: LdapAccess,
-        work: Callable[[DirectorySearch], _T],
+        work: Callable[[DirectorySearch], T],
         *,
         now_ms: int,
         seconds: float = 30,
-    ) -> _T:
+    ) -> T:
         """Returns the result of `work`, which gets a new connection. Raises DirectoryError."""
         async with move_on_after_waiting(seconds):
             return await trio.to_thread.run_sync(
@@ -84,7 +83,7 @@ class LdapClient:
             )
         raise DirectoryDownError(f"the directory has not answered within {seconds:.0f} seconds")
 
-    def _run(self, access: LdapAccess, work: Callable[[DirectorySearch], _T], now_ms: int) -> _T:
+    def _run[T](self, access: LdapAccess, work: Callable[[DirectorySearch], T], now_ms: int) -> T:
         if find_spec("ldap3") is None:
             raise DirectoryDownError(
                 f"the LDAP library is not installed: {advise_extra('ldap')} on all nodes"
@@ -109,7 +108,7 @@ class LdapClient:
         raise DirectoryDownError("; ".join(problems))
 
 
-def _connect(url: str, settings: LdapSettings) -> "LdapConnection":
+def _connect(url: str, settings: LdapSettings) -> LdapConnection:
     from ext.identity.ldap.connection import LdapConnection  # noqa: PLC0415
 
     return LdapConnection(url, settings)

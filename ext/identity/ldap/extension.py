@@ -40,7 +40,7 @@ def setup_ldap(settings: LdapNodeSettings) -> Extension:
     )
 
 
-def _routes(settings: LdapNodeSettings, site: AdminSite) -> Sequence["BaseRoute"]:
+def _routes(settings: LdapNodeSettings, site: AdminSite) -> Sequence[BaseRoute]:
     from starlette.responses import JSONResponse  # noqa: PLC0415 - slow to load
     from starlette.routing import Route  # noqa: PLC0415
 

@@ -4,7 +4,7 @@ import hmac
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import attrs
 import msgspec
@@ -43,7 +43,6 @@ from ext.identity.ldap.users import LdapUsers
 MAX_GRANTS_BYTES = 256 * 1024  # of the register with the policies of all groups
 _URL = re.compile(r"ldaps?://([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::([0-9]{1,5}))?/?")
 _CHECK_SECONDS = 10
-_T = TypeVar("_T")
 
 
 @attrs.frozen
@@ -168,7 +167,7 @@ class LdapHandlers:
             raise NotFoundError("group below the group bases of the directory", dn)
         return group
 
-    async def _search(self, context: AdminContext, work: Callable[[DirectorySearch], _T]) -> _T:
+    async def _search[T](self, context: AdminContext, work: Callable[[DirectorySearch], T]) -> T:
         core = context.node.core
         return await self._client.run(
             await require_access(core), work, now_ms=core.runtime.wall_ms()

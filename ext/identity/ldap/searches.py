@@ -36,8 +36,8 @@ class DirectorySearch:
         now_ms: The time against which the expiry of accounts is judged.
     """
 
-    _connection: "LdapConnection"
-    _connect: Callable[[], "LdapConnection"]
+    _connection: LdapConnection
+    _connect: Callable[[], LdapConnection]
     _settings: LdapSettings
     _now_ms: int
 

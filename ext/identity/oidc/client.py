@@ -196,7 +196,7 @@ class ProviderClient:
             raise ProviderError(f"{url} does not answer") from None
         except (httpx2.HTTPError, httpx2.InvalidURL, OSError) as error:
             raise ProviderError(f"{url} cannot be reached: {describe_failure(error)}") from None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise ProviderError(f"{url} does not answer with JSON") from None
         if response.status_code != 200 or not isinstance(answer, dict):
             code = answer.get("error", "") if isinstance(answer, dict) else ""

@@ -29,7 +29,7 @@ def setup(settings: OidcSettings) -> Extension:
     return Extension(routes=partial(_routes, settings))
 
 
-def _routes(settings: OidcSettings, site: AdminSite) -> Sequence["BaseRoute"]:
+def _routes(settings: OidcSettings, site: AdminSite) -> Sequence[BaseRoute]:
     from ext.identity.oidc.sign_in import ProviderSignIn  # noqa: PLC0415 - it imports Starlette
 
     return ProviderSignIn(site, settings.redirect_uris).routes()

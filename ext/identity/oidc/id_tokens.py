@@ -6,7 +6,7 @@ Only asymmetric signatures by the provider's published keys count. Keys and URLs
 import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 from joserfc import jws, jwt
 from joserfc.errors import ExpiredTokenError, JoseError
@@ -14,7 +14,7 @@ from joserfc.jwk import ECKey, RSAKey
 
 from ext.identity.oidc.errors import IdTokenError, IdTokenExpiredError, UnknownSignerError
 
-SigningKey: TypeAlias = RSAKey | ECKey
+type SigningKey = RSAKey | ECKey
 
 ALGORITHMS = tuple(f"{family}{bits}" for family in ("RS", "PS", "ES") for bits in (256, 384, 512))
 LEEWAY_SECONDS = 30  # for the difference between the clocks

@@ -62,7 +62,7 @@ class _Flow:
     base: str
 
     @classmethod
-    def of_cookie(cls, request: Request) -> "_Flow":
+    def of_cookie(cls, request: Request) -> _Flow:
         seed, slash, rest = request.cookies.get(_cookie_name(request), "").partition("/")
         return cls(seed, _checked_base(slash + rest))
 

@@ -56,7 +56,7 @@ class WebIdentities:
             raise IdTokenError("no provider has the issuer and the audience of the token")
         return fitting[0]
 
-    async def client_of(self, provider: Provider) -> "ProviderClient":
+    async def client_of(self, provider: Provider) -> ProviderClient:
         """Returns the client for a provider's current settings. Raises ConfigError if they cannot be used."""
         client = self._clients.get(provider.name)
         if client is None or client.provider != provider:
@@ -67,7 +67,7 @@ class WebIdentities:
                 self._clients[provider.name] = client
         return client
 
-    def _make_client(self, provider: Provider) -> "ProviderClient":
+    def _make_client(self, provider: Provider) -> ProviderClient:
         from ext.identity.oidc.client import ProviderClient  # noqa: PLC0415
 
         return ProviderClient(provider, self._core.runtime)

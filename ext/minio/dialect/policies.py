@@ -115,7 +115,7 @@ def _decode(text: str) -> _Json | None:
     """Returns a policy with the names of fields that AWS demands, or None unless it has a list of statements."""
     try:
         document = json.loads(text, object_pairs_hook=_respell_fields)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return document if _has_statements(document) else None
 

@@ -41,7 +41,7 @@ async def keeps_slashes(objects: Objects, bucket: Bucket, *, is_read: bool = Fal
 
     try:
         bucket = await objects.change_bucket(bucket, change_settings(settle))
-    except (StorageFullError, UnavailableError):
+    except StorageFullError, UnavailableError:
         if inferred.are_kept and not is_read:
             raise
         bucket = await objects.get_bucket(bucket.name)  # another request may have stored it

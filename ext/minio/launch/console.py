@@ -38,7 +38,7 @@ def _redirect_browser(url: str, port: int, head: RequestHead) -> Response | None
     return redirect_to(url or f"{head.scheme}://{host}:{port}", head) if host else None
 
 
-def _console_routes(provider: str, _: AdminSite) -> Sequence["BaseRoute"]:
+def _console_routes(provider: str, _: AdminSite) -> Sequence[BaseRoute]:
     from starlette.requests import Request  # noqa: PLC0415 - see Extension.routes
     from starlette.responses import HTMLResponse, RedirectResponse  # noqa: PLC0415
     from starlette.routing import Route  # noqa: PLC0415

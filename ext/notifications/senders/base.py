@@ -3,7 +3,7 @@
 import socket
 import ssl
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 import trio
@@ -12,8 +12,6 @@ from cluster.base.lookups import look_up_any
 from cluster.base.timeouts import move_on_after_waiting
 from cluster.base.tls_client import trust_authorities
 from ext.notifications.api import TargetSettings
-
-_T = TypeVar("_T")
 
 SEND_SECONDS = 10.0  # for which a client library waits for the target
 PARALLEL_SENDS = 16  # to one target, from one node
@@ -116,6 +114,6 @@ class SenderThreads:
     def __init__(self) -> None:
         self._limiter = trio.CapacityLimiter(PARALLEL_SENDS + 1)  # and one to close
 
-    async def run(self, work: Callable[[], _T]) -> _T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         """Runs a blocking call. If this is cancelled, the call continues until its own time limit."""
         return await trio.to_thread.run_sync(work, limiter=self._limiter, abandon_on_cancel=True)

@@ -92,7 +92,7 @@ class NatsSender:
                 await client.flush()
                 if self._last_error or not client.is_connected:  # such as for a missing permission
                     raise ConnectionClosedError  # noqa: TRY301
-        except (APIError, MaxPayloadError):
+        except APIError, MaxPayloadError:
             raise  # the connection is in order
         except BaseException:
             if client is self._client:

@@ -6,7 +6,6 @@ import tempfile
 import threading
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 import trio
@@ -24,7 +23,6 @@ from cluster.register.records import Part, Upload
 from tests.support.objects.faulty_drive import FaultyDrive, Mode
 from tests.support.objects.local_store import noise, open_store, put_request, read_all, read_range
 
-T = TypeVar("T")
 QUICK = ObjectSettings(lag_seconds=0.5, stall_seconds=0.5)
 KEYS = st.sampled_from([b"a", b"a/1", b"a/2", b"b/1/x", b"b/2", b"c", b"\x00", b"\xff\xff"])
 SIZES = st.sampled_from([0, 1, 4096, 4097, 70_000, 262_144, 262_145, 800_000])
@@ -67,7 +65,7 @@ class Host:
             self._ready.set()
             await self._stop.wait()
 
-    def call(self, verb: Callable[..., Awaitable[T]], *args: object) -> T:
+    def call[T](self, verb: Callable[..., Awaitable[T]], *args: object) -> T:
         return trio.from_thread.run(verb, *args, trio_token=self.token)
 
     def close(self) -> None:

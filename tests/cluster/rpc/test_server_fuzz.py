@@ -79,7 +79,7 @@ async def call_at_random(network, drive, number, rng, reply_types):
                 if isinstance(reply, rpc.Blocks):
                     await call.receive_body([memoryview(bytearray(sum(reply.lengths)))])
                 reply_types.add(type(reply))
-    except (TransportError, FramingError):
+    except TransportError, FramingError:
         pass
     finally:
         await call.abandon()

@@ -76,7 +76,7 @@ def test_damaged_bytes_are_refused_or_decode_to_a_valid_layout(data):
     cut = bytes(damaged[: data.draw(st.sampled_from([len(good), at]))])
     try:
         read = decode_layout(cut)
-    except (LayoutError, FeatureLevelError):
+    except LayoutError, FeatureLevelError:
         return
     assert decode_layout(encode_layout(read)) == read
 

@@ -88,7 +88,7 @@ class Relay:
                     while self.is_silent:  # noqa: ASYNC110
                         await trio.sleep(0.05)
                     await target.send_all(data)
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 pass
             scope.cancel()
 

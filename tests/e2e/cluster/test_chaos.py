@@ -47,7 +47,7 @@ class Load:
             key, size = f"w{number}/{rng.randrange(40)}", rng.choice(SIZES) + turn % 7
             try:
                 status, _, _ = client.ask("PUT", f"/{self.bucket}/{key}", body_of(key, size))
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 status = 0
                 time.sleep(0.05)
             self.statuses.append(status)

@@ -86,7 +86,7 @@ def running_clients(nodes):
             try:
                 with client_of(rng.choice(nodes)) as client:
                     send_request(client, rng)
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 ending.wait(0.1)
 
     threads = [threading.Thread(target=run, args=(seed,)) for seed in range(8)]

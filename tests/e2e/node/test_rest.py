@@ -24,7 +24,7 @@ def count_runs(node):
     for file in files:
         try:
             runs += int(file.read_text().split()[2])
-        except (FileNotFoundError, ProcessLookupError):  # the thread has ended
+        except FileNotFoundError, ProcessLookupError:  # the thread has ended
             continue
     return runs
 

@@ -122,7 +122,7 @@ class Machine:
         """Returns the status of the cluster, or None if the node gives none."""
         try:
             return send_request(self.state, GetClusterStatus())
-        except (AdminError, OSError):
+        except AdminError, OSError:
             return None
 
     def _make_command(self) -> list[str]:

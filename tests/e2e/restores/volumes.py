@@ -18,7 +18,7 @@ _BYTES = 256 << 20
 class Volume:
     """A disk that belongs at `path`. Its image is a new file in the directory `images`."""
 
-    def __init__(self, path: Path, images: Path, original: "Volume | None" = None) -> None:
+    def __init__(self, path: Path, images: Path, original: Volume | None = None) -> None:
         """The disk is empty, or a copy of the blocks of an `original` that is not mounted."""
         self.path = path
         self.image = Path(tempfile.mkdtemp(dir=images), "image")

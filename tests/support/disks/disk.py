@@ -13,7 +13,7 @@ import subprocess
 import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import attrs
 
@@ -23,8 +23,8 @@ from tests.support.disks.namespace import mount, unmount
 from tests.support.programs import require
 from tests.support.waiting import block_until
 
-FileSystem: TypeAlias = Literal["xfs", "ext4", "btrfs"]
-Snapshot: TypeAlias = dict[int, bytes]  # the parts of an image that are not holes, by their offset
+type FileSystem = Literal["xfs", "ext4", "btrfs"]
+type Snapshot = dict[int, bytes]  # the parts of an image that are not holes, by their offset
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 SECTOR_BYTES = 4 * KIB
@@ -51,7 +51,7 @@ class Counters:
     seeks: int
     busy_seconds: float
 
-    def __sub__(self, earlier: "Counters") -> "Counters":
+    def __sub__(self, earlier: Counters) -> Counters:
         pairs = zip(attrs.astuple(self), attrs.astuple(earlier), strict=True)
         return Counters(*(now - then for now, then in pairs))
 

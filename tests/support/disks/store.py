@@ -5,7 +5,6 @@ import secrets
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import TypeVar
 
 import attrs
 
@@ -19,7 +18,6 @@ from tests.support.disks.fill import fill_bucket
 from tests.support.e2e.cluster import ClusterOfProcesses, Place, running_cluster
 from tests.support.e2e.node import NodeProcess
 
-_R = TypeVar("_R")
 _PATIENCE_SECONDS = 120
 
 
@@ -107,7 +105,7 @@ class Store:
         )
         self.bucket.expected |= objects
 
-    def admin(self, request: AdminRequest[_R], node: int = 0) -> _R:
+    def admin[R](self, request: AdminRequest[R], node: int = 0) -> R:
         """Executes an admin operation."""
         return send_request(self.nodes[node].state, request)
 

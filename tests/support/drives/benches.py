@@ -7,7 +7,6 @@ import tempfile
 from collections.abc import AsyncIterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import apsw
 import attrs
@@ -43,7 +42,6 @@ from cluster.register.records import Applied, BodyId, BodyRef, KeyState, Part, U
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.objects.local_store import ThreadRuntime
 
-R = TypeVar("R", bound=object)
 BUCKET = BucketId(bytes(range(16)))
 ROW = object_row(BUCKET, b"key")
 GRACE_MS = 1
@@ -106,7 +104,7 @@ class LocalBench:
         format_drives(self.plan, FileOps())
         mark_formed(self.plan, FileOps())
 
-    def fresh(self) -> "LocalBench":
+    def fresh(self) -> LocalBench:
         """Returns a new bench of the same kind."""
         directory = Path(tempfile.mkdtemp(dir=self.directory))
         return type(self)(directory, cache_bytes=self.cache_bytes)
@@ -172,7 +170,7 @@ class MemoryBench:
         self.started_ms = self.runtime.wall_ms()
         self.drive: MemoryDrive | None = None
 
-    def fresh(self) -> "MemoryBench":
+    def fresh(self) -> MemoryBench:
         """Returns a new bench of the same kind."""
         return MemoryBench(cache_bytes=self.cache_bytes)
 
@@ -223,7 +221,7 @@ class MemoryBench:
 class ReplacementBench(MemoryBench):
     """A drive that has taken over the position of another one, which is empty."""
 
-    def fresh(self) -> "ReplacementBench":
+    def fresh(self) -> ReplacementBench:
         """Returns a new bench of the same kind."""
         return ReplacementBench()
 
@@ -266,7 +264,7 @@ async def ask(drive: Drive, request: Request) -> Reply:
     return await answers.first()
 
 
-async def expect(drive: Drive, request: Request, kind: type[R]) -> R:
+async def expect[R: object](drive: Drive, request: Request, kind: type[R]) -> R:
     reply = await ask(drive, request)
     assert isinstance(reply, kind), reply
     return reply

@@ -41,7 +41,7 @@ class PostgresBench:
         )
         PostgresKind().write_format(self.url, self.drive_id, b"format")
 
-    def fresh(self) -> "PostgresBench":
+    def fresh(self) -> PostgresBench:
         """Returns a new bench of the same kind."""
         return PostgresBench(cache_bytes=self.cache_bytes)
 

@@ -48,7 +48,7 @@ class RemoteBench(MemoryBench):
     MemoryDrive.
     """
 
-    def fresh(self) -> "RemoteBench":
+    def fresh(self) -> RemoteBench:
         return type(self)()
 
     @contextlib.asynccontextmanager

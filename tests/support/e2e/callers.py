@@ -69,9 +69,7 @@ def change(client: httpx2.Client, path: str, **fields):
     return response.json()
 
 
-def run_storectl(
-    home: Path, *arguments: str, **variables: str
-) -> "subprocess.CompletedProcess[str]":
+def run_storectl(home: Path, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
     """Runs a command as on an operator's own machine, which knows no state directory."""
     inherited = {k: v for k, v in os.environ.items() if not k.startswith(("AWS_", "STORECTL_"))}
     environment = (

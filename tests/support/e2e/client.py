@@ -67,7 +67,7 @@ class Client:
                     0
                 ]  # a slow copy or completion has failed after its 200
             return status, {n.lower(): v for n, v in answer.getheaders()}, received
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self.connection.close()
             raise
 

@@ -76,7 +76,7 @@ def is_ready(node: NodeProcess) -> bool:
         with contextlib.closing(connect_to(node.endpoint, timeout=60)) as connection:
             connection.request("GET", "/-/ready")
             return connection.getresponse().status == 200
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False
 
 

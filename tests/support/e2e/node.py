@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import attrs
 from msgspec.structs import asdict
@@ -25,14 +25,14 @@ from tests.support.e2e.forking import ForkedProcess, run_forked
 from tests.support.e2e.gateways import start_gateways
 from tests.support.waiting import block_until
 
-Running: TypeAlias = subprocess.Popen | ForkedProcess
+type Running = subprocess.Popen | ForkedProcess
 UNFORKED = (sys.executable, "-m", "cli.main")
 READY_SECONDS = 120.0  # the machine may be very busy
 # The machine's own disk may be nearly full; a test that wants a full drive mounts one.
 NO_RESERVE = {"STORECTL_DRIVE_MIN_FREE_MIB": "0", "STORECTL_DRIVE_MIN_FREE_RATIO": "0"}
 
 
-def usual_locations(node: "NodeProcess") -> tuple[str, ...]:
+def usual_locations(node: NodeProcess) -> tuple[str, ...]:
     """The drives of a new node. `pytest --postgres` replaces this function."""
     return ()
 
@@ -154,7 +154,7 @@ class NodeProcess:
     def _lacks_shards(self, path: str) -> bool:
         try:
             placement = send_request(self.state, InspectObject(*path.split("/", 2)[1:]))
-        except (AdminError, OSError):  # such as for a deleted object
+        except AdminError, OSError:  # such as for a deleted object
             return False
         return any(shard.state == "missing" for part in placement.parts for shard in part.shards)
 
@@ -196,7 +196,7 @@ class NodeProcess:
 
     def storectl(
         self, *arguments: str, timeout: float = 120, target: Sequence[str] = ()
-    ) -> "subprocess.CompletedProcess[str]":
+    ) -> subprocess.CompletedProcess[str]:
         """Runs a storectl command against this node. `target` replaces the option --state."""
         command = (*arguments, *(target or ("--state", str(self.state))))
         if self.source is None:

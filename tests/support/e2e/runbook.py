@@ -27,7 +27,7 @@ import shlex
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import attrs
 
@@ -38,7 +38,6 @@ from tests.support.e2e.node import NodeProcess
 
 PASSPHRASE = "correct horse battery"
 TESTED: set[str] = set()  # headings
-_Test = TypeVar("_Test", bound=Callable)
 
 
 class Command(NamedTuple):
@@ -60,7 +59,7 @@ def read_entries(page: str = "disaster-recovery.md") -> dict[str, list[Command]]
     return entries
 
 
-def entry(*headings: str) -> Callable[[_Test], _Test]:
+def entry[Test: Callable](*headings: str) -> Callable[[Test], Test]:
     """Marks the test that runs these entries."""
     TESTED.update(headings)
     return lambda test: test

@@ -31,7 +31,7 @@ class StartedNode:
     def output(self) -> str:
         return self._log.read_text()
 
-    def storectl(self, *arguments: str) -> "subprocess.CompletedProcess[str]":
+    def storectl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         return run_forked((*arguments, "--state", str(self.directory)), os.environ)
 
 

@@ -11,7 +11,7 @@ PATH = f"{ROOT}/.cache/kubernetes/bin:/usr/sbin:/usr/bin"
 PATIENCE_SECONDS = 600  # only guards against hanging
 
 
-def attempt(script: str, text: str = "") -> "subprocess.CompletedProcess[str]":
+def attempt(script: str, text: str = "") -> subprocess.CompletedProcess[str]:
     """Runs shell commands in the checkout until one fails, with `text` as their input."""
     return subprocess.run(
         ["bash", "-euc", script], cwd=ROOT, input=text, capture_output=True, text=True, check=False,
@@ -27,7 +27,7 @@ def run(script: str, text: str = "") -> str:
 
 
 @contextlib.contextmanager
-def run_daemon(command: str, directory: Path) -> Iterator["subprocess.Popen[bytes]"]:
+def run_daemon(command: str, directory: Path) -> Iterator[subprocess.Popen[bytes]]:
     """Runs a program in a directory, which also gets its log, and kills it afterwards."""
     words = command.split()
     with (

@@ -38,4 +38,4 @@ def _matches(output: str, expected: list[str]) -> bool:
     patterns = [".*".join(map(re.escape, one.split("*"))) for one in expected if one != "..."]
     if "..." in expected:
         return all(any(re.fullmatch(one, line) for line in lines) for one in patterns)
-    return len(lines) == len(patterns) and all(map(re.fullmatch, patterns, lines))
+    return len(lines) == len(patterns) and all(map(re.fullmatch, patterns, lines, strict=False))

@@ -8,7 +8,6 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import lru_cache
 from pathlib import Path
-from typing import TypeVar
 
 import attrs
 import trio
@@ -37,7 +36,6 @@ from cluster.register.mutations import Precondition
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.formation import first_layout
 
-T = TypeVar("T")
 DATA, PARITY = 4, 2
 DRIVES = DATA + PARITY
 
@@ -55,7 +53,7 @@ class ThreadRuntime:
     def steady_ms(self) -> int:
         return self.wall_ms()
 
-    def offload(self, work: Callable[[], T]) -> Awaitable[T]:
+    def offload[T](self, work: Callable[[], T]) -> Awaitable[T]:
         return trio.to_thread.run_sync(work)
 
     def emit(self, event: object) -> None:

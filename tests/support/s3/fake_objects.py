@@ -77,7 +77,7 @@ START_MS = 1_700_000_000_000
 @attrs.define
 class FakeReader:
     pieces: list[memoryview]
-    store: "FakeObjects"
+    store: FakeObjects
     closed: bool = False
 
     async def next(self) -> Sequence[memoryview] | None:
@@ -95,7 +95,7 @@ class FakeReader:
 
 @attrs.define
 class FakeObject:
-    store: "FakeObjects"
+    store: FakeObjects
     version: Version
 
     async def parts(self) -> PartIndex[Part]:

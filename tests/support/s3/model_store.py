@@ -54,7 +54,7 @@ class Store:
 
     objects: FakeObjects = attrs.field(factory=FakeObjects)
 
-    def copy(self) -> "Store":
+    def copy(self) -> Store:
         mutable = {
             name: dict(getattr(self.objects, name))
             for name in ("buckets", "rows", "parts", "bodies")

@@ -48,7 +48,7 @@ class Process:
     After the crash its tasks may run until their deadlines, but they have no effect.
     """
 
-    def __init__(self, world: "ClusterWorld", node: NodeId, nursery: trio.Nursery) -> None:
+    def __init__(self, world: ClusterWorld, node: NodeId, nursery: trio.Nursery) -> None:
         self.world, self.node = world, node
         self.died = trio.Event()
         self.scope = trio.CancelScope()

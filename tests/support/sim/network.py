@@ -63,12 +63,12 @@ class Link:
     nursery: trio.Nursery
     blocked: bool = False
     free_at: float = 0.0
-    held: "list[tuple[Pipe, bytes | None]]" = attrs.field(factory=list)
+    held: list[tuple[Pipe, bytes | None]] = attrs.field(factory=list)
     sent: int = 0
     read_at: float = -math.inf  # when the receiving process last read bytes
     ports: tuple[Port, ...] = ()  # of the two machines, if their rates are limited
 
-    def send(self, pipe: "Pipe", data: bytes | None) -> None:
+    def send(self, pipe: Pipe, data: bytes | None) -> None:
         """Sends a segment, or the end of the stream if `data` is None."""
         if self.blocked:
             self.held.append((pipe, data))
@@ -79,7 +79,7 @@ class Link:
         else:
             self._pass(self.ports, pipe, data)
 
-    def _pass(self, ports: tuple[Port, ...], pipe: "Pipe", data: bytes | None) -> None:
+    def _pass(self, ports: tuple[Port, ...], pipe: Pipe, data: bytes | None) -> None:
         size = len(data or b"")
         if ports:
             ports[0].send(pipe, size, partial(self._pass, ports[1:], pipe, data))
@@ -144,7 +144,7 @@ class Pipe:
 class SimStream(CallStream, trio.abc.HalfCloseableStream):
     """One end of a stream."""
 
-    def __init__(self, out: Pipe, into: Pipe, network: "SimNetwork") -> None:
+    def __init__(self, out: Pipe, into: Pipe, network: SimNetwork) -> None:
         self._out, self._into, self._network = out, into, network
         self._closed = self._ended = False
         self._sending = self._receiving = False
@@ -355,7 +355,7 @@ class SimNetwork:
         self.duplicates = self.resets = 0
         self.on_disconnect = {}  # by node; see PeerTransport
 
-    def transport(self, node: NodeId) -> "SimTransport":
+    def transport(self, node: NodeId) -> SimTransport:
         return SimTransport(self, node)
 
     def link(self, source: NodeId, target: NodeId) -> Link:

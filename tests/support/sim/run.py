@@ -9,7 +9,7 @@ threads, sockets or real clocks, which determinism.py enforces. `SimRuntime.offl
 import hashlib
 from collections.abc import Awaitable, Callable
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import attrs
 import trio
@@ -19,7 +19,6 @@ from cluster.base.supervision import TaskFailed
 from tests.support.sim.clock import VirtualClock
 from tests.support.sim.determinism import forbid_nondeterminism
 
-T = TypeVar("T")
 EPOCH_MS = 1_750_000_000_000
 
 
@@ -55,7 +54,7 @@ class SimRuntime:
         gone = int(trio.current_time() * 1000 * (1 + self.drift))
         return EPOCH_MS + gone + self.offset_ms + self.calendar.leapt_ms
 
-    async def offload(self, work: Callable[[], T]) -> T:
+    async def offload[T](self, work: Callable[[], T]) -> T:
         await trio.lowlevel.checkpoint()
         return work()
 

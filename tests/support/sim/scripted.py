@@ -93,7 +93,7 @@ class ScriptedCluster:
     def drives_on(self, node: NodeId) -> list[MemoryDrive]:
         return [d for drives in self.bare for d in drives if self.node_of(d.drive_id) == node]
 
-    def start(self, node: NodeId) -> "Incarnation":
+    def start(self, node: NodeId) -> Incarnation:
         self.log("start", node)
         self.processes[node] = Incarnation(self, node)
         self.nursery.start_soon(self.processes[node].run)

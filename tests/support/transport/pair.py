@@ -41,7 +41,7 @@ class Pair:
     here_clock: HybridClock
     there_clock: HybridClock
     epochs: dict[NodeId, int]
-    peer: "Peer"
+    peer: Peer
 
     def caller(self, **changes):
         """Returns another client with these changes."""

@@ -20,7 +20,18 @@ def check_out_release(directory: Path, commit: str = RELEASE) -> Path:
         pytest.skip("this checkout lacks the history of the repository")
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
     # A release uses private names of these, so it gets its own versions. They take precedence in its directory.
-    pins = re.findall(r"^(?:aioquic|apsw)==\S+", (directory / "requirements.txt").read_text(), re.MULTILINE)
-    install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", f"--target={directory}", *pins]
+    pins = re.findall(
+        r"^(?:aioquic|apsw)==\S+", (directory / "requirements.txt").read_text(), re.MULTILINE
+    )
+    install = [
+        sys.executable,
+        "-m",
+        "pip",
+        "install",
+        "--quiet",
+        "--no-deps",
+        f"--target={directory}",
+        *pins,
+    ]
     subprocess.run(install, check=True)
     return directory

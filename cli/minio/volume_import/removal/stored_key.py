@@ -59,7 +59,7 @@ class StoredKey:
     is_stranded: bool  # an external version has no original that can be read now
 
     @classmethod
-    async def read(cls, run: ImportRun, volume_key: VolumeKey) -> "StoredKey":
+    async def read(cls, run: ImportRun, volume_key: VolumeKey) -> StoredKey:
         """Looks the key up in the store."""
         bucket = await run.find_bucket(volume_key.bucket)
         key = volume_key.key.encode()
@@ -194,7 +194,7 @@ class StoredKey:
             if current and current.external:
                 raise UnavailableError("the copy took too long to be committed")
 
-    async def _add_part(self, ref: RegisterRef, source: "_PartSource", parts: list[Part]) -> None:
+    async def _add_part(self, ref: RegisterRef, source: _PartSource, parts: list[Part]) -> None:
         """Stores the next part durably, and reads it back."""
         context = self._run.node.store.context
         md5 = hashlib.md5(usedforsecurity=False)

@@ -6,7 +6,7 @@ leaves. Any other table, and every SQL index, also has rows in its inner pages, 
 
 import struct
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from cluster.engine.index.sqlite import PAGE_BYTES, RESERVED_BYTES
 
@@ -25,7 +25,7 @@ _MIN_CELL_BYTES = 4
 _INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}  # by serial type
 _CONSTANTS = {0: None, 8: 0, 9: 1}
 
-Column: TypeAlias = int | bytes | str | None
+type Column = int | bytes | str | None
 
 
 class Cell(NamedTuple):
@@ -53,7 +53,7 @@ class TreePage(NamedTuple):
             return []
         return [*(cell.child for cell in self.cells), self.last_child]
 
-    def without(self, index: int) -> "TreePage":
+    def without(self, index: int) -> TreePage:
         """Returns the node without a cell and the child before it. The last child takes the last cell with it."""
         if index == len(self.cells):
             return TreePage(self.kind, self.cells[:-1], self.cells[-1].child)

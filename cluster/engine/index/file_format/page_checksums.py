@@ -8,7 +8,6 @@ import struct
 from collections.abc import Iterable, Sequence
 from contextlib import closing
 from itertools import pairwise
-from typing import TypeAlias
 
 import apsw
 
@@ -23,7 +22,7 @@ _FIND_MISMATCHES = """
 WITH RECURSIVE piece(number) AS (SELECT 0 UNION ALL SELECT number + 1 FROM piece LIMIT :count)
 SELECT group_concat(number) FROM piece WHERE verify_checksum(substr(:data, number * :size + 1, :size)) IS NOT 1"""
 
-Checksum: TypeAlias = tuple[int, int]  # two words of 32 bits
+type Checksum = tuple[int, int]  # two words of 32 bits
 
 
 def find_mismatches(data: bytes) -> list[int]:
@@ -49,7 +48,7 @@ def find_broken_links(chain: Sequence[Checksum], covered: Iterable[bytes]) -> li
 def _find_bad_pieces(data: bytes, size: int) -> list[int]:
     """Returns the numbers of the whole pieces of `size` bytes that do not end with the checksum of their rest."""
     load_checksums()
-    arguments = {"data": data, "size": size, "count": len(data) // size}
+    arguments: dict[str, bytes | int] = {"data": data, "size": size, "count": len(data) // size}
     with closing(apsw.Connection(":memory:")) as db:
         numbers = db.execute(_FIND_MISMATCHES, arguments).get
     return sorted(map(int, numbers.split(","))) if numbers else []

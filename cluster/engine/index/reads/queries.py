@@ -4,7 +4,7 @@ import math
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
@@ -30,8 +30,6 @@ from cluster.register.counts import Counts
 from cluster.register.holdings import TAG_SHIFT
 from cluster.register.messages import CHOSEN, ScanRow, Skip
 
-_Db = TypeVar("_Db", bound=SqlConnection)
-_T = TypeVar("_T")
 SLICE_SECONDS = 0.1
 # A scan looks at the time between its statements. Unless they are cached, eight rows cost about one seek.
 _FIRST_STEP_ROWS = 32
@@ -47,17 +45,17 @@ GONE_HEADS = (
 OUTBOX_HEADS = "head INDEXED BY outbox WHERE flags & 8 = 8 AND flags & 8 <> 0"
 
 
-class SqlIndex(ABC, Generic[_Db]):
+class SqlIndex[Db: SqlConnection](ABC):
     """The implementation of IndexReads on a connection to any database that has the tables of the index."""
 
     _slices = 1  # that one scan gets
 
-    def __init__(self, db: _Db) -> None:
+    def __init__(self, db: Db) -> None:
         self._db = db
         self._slice_ends = math.inf
         self.losses = NO_LOSSES
 
-    def run(self, work: Callable[[Self], _T]) -> _T:
+    def run[T](self, work: Callable[[Self], T]) -> T:
         """Returns the result of `work`, which may be called more than once, and so must only read."""
         return work(self)
 

@@ -6,7 +6,7 @@ would contend for it thousands of times. To avoid that, SQLite concatenates the 
 
 from collections.abc import Sequence
 from contextlib import closing
-from typing import Any, TypeAlias
+from typing import Any
 
 import apsw
 import crc32c
@@ -22,10 +22,10 @@ SELECT CAST(group_concat(row || ballot || state || bodies, '') AS BLOB),
        json_group_array(json_array(
            octet_length(row), octet_length(ballot), octet_length(state), octet_length(bodies), flags, crc))
 """
-_Shape: TypeAlias = tuple[int, int, int, int, int, int]
+type _Shape = tuple[int, int, int, int, int, int]
 _shapes_decoder = msgspec.json.Decoder(list[_Shape])
 # The columns of a row without its checksum. A row that fails the checksum has no ballot.
-CheckedRow: TypeAlias = tuple[RowKey, bytes | None, int, bytes, bytes]
+type CheckedRow = tuple[RowKey, bytes | None, int, bytes, bytes]
 
 
 def read_joined(
@@ -61,7 +61,7 @@ def _join(
             result: Any = next(cursor)  # skip the second step, which would only report the end
         joined, shapes = result
         return joined, _shapes_decoder.decode(shapes)
-    except (apsw.TooBigError, apsw.SQLError, msgspec.DecodeError):
+    except apsw.TooBigError, apsw.SQLError, msgspec.DecodeError:
         return None
     finally:
         db.limit(apsw.SQLITE_LIMIT_LENGTH, usual)

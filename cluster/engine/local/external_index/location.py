@@ -133,7 +133,7 @@ def _read_owner(place: Path) -> _Owner | None:
     """Returns the content of OWNER_FILE in `place`, or None if it is absent or damaged. Raises OSError."""
     try:
         return _decoder.decode((place / OWNER_FILE).read_bytes())
-    except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+    except FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError:
         return None
     except OSError as error:
         if classify_error(error) is not ErrorClass.BROKEN:

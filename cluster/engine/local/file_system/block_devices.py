@@ -19,7 +19,7 @@ def find_disk(device: int, block_devices: Path = _BLOCK_DEVICES) -> int:
         entry = (block_devices / f"{os.major(device)}:{os.minor(device)}").resolve(strict=True)
         major, minor = (_descend(entry) / "dev").read_text().split(":")
         return os.makedev(int(major), int(minor))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return device
 
 

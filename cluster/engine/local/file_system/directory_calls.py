@@ -10,15 +10,12 @@ import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, wait
 from functools import partial
-from typing import TypeVar
 
 import attrs
 
 from cluster.base.timeouts import Pauses, report_pauses_to
 from cluster.state.locations import DriveLocation
 
-_T = TypeVar("_T")
-_L = TypeVar("_L", bound=DriveLocation)
 DIRECTORY_TIMEOUT_SECONDS = 5.0  # enough to read or write a few small files
 _STEP_SECONDS = 0.1
 
@@ -56,7 +53,9 @@ class _Timeout:
         return attempt(0)
 
 
-def call_for_directories(work: Callable[[_L], _T], directories: Iterable[_L]) -> dict[_L, _T]:
+def call_for_directories[L: DriveLocation, T](
+    work: Callable[[L], T], directories: Iterable[L]
+) -> dict[L, T]:
     """Calls `work` on all directories at once, and returns the results that arrive within DIRECTORY_TIMEOUT_SECONDS.
 
     The lookup of a server's name does not count towards that time. Errors from `work` propagate. Calls on the same
@@ -66,7 +65,7 @@ def call_for_directories(work: Callable[[_L], _T], directories: Iterable[_L]) ->
         (directory, _locks.setdefault(directory, _DirectoryLock())) for directory in directories
     ]
     timeout = _Timeout(DIRECTORY_TIMEOUT_SECONDS, [guard for _, guard in locks])
-    results: dict[_L, Future[_T]] = {}
+    results: dict[L, Future[T]] = {}
     busy = []
     for directory, guard in locks:
         if guard.lock.acquire(blocking=False):
@@ -80,9 +79,11 @@ def call_for_directories(work: Callable[[_L], _T], directories: Iterable[_L]) ->
     return {directory: result.result() for directory, result in results.items() if result.done()}
 
 
-def _start_thread(work: Callable[[_L], _T], directory: _L, guard: _DirectoryLock) -> Future[_T]:
+def _start_thread[L: DriveLocation, T](
+    work: Callable[[L], T], directory: L, guard: _DirectoryLock
+) -> Future[T]:
     """Runs `work` in a new thread, which releases the lock of `guard` when it ends."""
-    result: Future[_T] = Future()
+    result: Future[T] = Future()
 
     def call() -> None:
         try:

@@ -183,7 +183,7 @@ def kernel_id() -> int:
     """Returns the random number that identifies the running kernel, or 0 if it has none."""
     try:
         return uuid.UUID(Path("/proc/sys/kernel/random/boot_id").read_text().strip()).int
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

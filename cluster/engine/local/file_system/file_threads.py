@@ -9,14 +9,12 @@ import platform
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from cluster.base.runtime import lacks_thread_or_memory
 from cluster.base.thread_pool import ThreadPool
 from cluster.drives.drive import DriveError
 from cluster.engine.running_calls import DiskFaultInjector, RunningCalls
 
-_T = TypeVar("_T")
 THREADS = 8  # per drive; enough queue depth for a disk to reorder requests
 _IOPRIO_SET = {"x86_64": 251, "aarch64": 30}.get(platform.machine())  # see ioprio_set(2)
 _THIS_THREAD = (1, 0)
@@ -36,14 +34,14 @@ class FileThreads:
         self._jobs: set[threading.Lock] = set()  # each is held while its job runs
         self._is_joined = False
 
-    async def run(self, work: Callable[[], _T], *, may_take_long: bool = False) -> _T:
+    async def run[T](self, work: Callable[[], T], *, may_take_long: bool = False) -> T:
         """Runs `work` in a thread, and returns its result or raises its error.
 
         `may_take_long` exempts work that makes many system calls from hang detection. Raises DriveError if the drive
         has failed or is closed, or if no thread could be started.
         """
 
-        def watched() -> _T:
+        def watched() -> T:
             """Runs the work while it is registered for the detection of hung calls."""
             number = self.running.begin("a read, write or sync of a file")
             try:
@@ -51,7 +49,7 @@ class FileThreads:
             finally:
                 self.running.end(number)
 
-        def job() -> _T:
+        def job() -> T:
             """Runs the work while holding a lock, for which `join` can wait."""
             running = threading.Lock()
             with running:

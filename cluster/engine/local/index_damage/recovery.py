@@ -7,7 +7,6 @@ overwritten, so that the disk replaces it, only when every row and shard that it
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
-from typing import TypeVar
 
 import apsw
 import attrs
@@ -39,7 +38,6 @@ _POLL_SECONDS = 1.0
 _RETRY_SECONDS = 3.0
 _RETRY_FACTOR = 50
 _MAX_RETRY_SECONDS = 600.0
-_T = TypeVar("_T")
 
 
 class IndexPageLost(msgspec.Struct, frozen=True):
@@ -192,10 +190,10 @@ class IndexRecovery:
             else:
                 await trio.sleep(_POLL_SECONDS)
 
-    async def _read(self, work: Callable[[IndexCheck], _T]) -> _T:
+    async def _read[T](self, work: Callable[[IndexCheck], T]) -> T:
         """Runs `work` on a connection of its own in a thread, and then pauses for the throttle."""
 
-        def run() -> _T:
+        def run() -> T:
             with closing(self._directory.open_check()) as index:
                 return index.run(work)
 

@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 import trio
 
@@ -11,16 +10,13 @@ from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.storage import DriveOpening, DriveStorage
 from cluster.engine.os_errors import StorageFailure
 
-_S = TypeVar("_S", bound=DriveStorage)
-_D = TypeVar("_D", bound=IndexedDrive)
-
 
 @asynccontextmanager
-async def run_drive(
+async def run_drive[S: DriveStorage, D: IndexedDrive](
     opening: DriveOpening,
-    open_storage: Callable[[], _S],
-    make_drive: Callable[[_S, FileThreads], _D],
-) -> AsyncIterator[_D]:
+    open_storage: Callable[[], S],
+    make_drive: Callable[[S, FileThreads], D],
+) -> AsyncIterator[D]:
     """Opens a drive and runs its threads and periodic jobs for the duration of the block.
 
     `open_storage` runs in a thread, and its errors propagate. A drive that was rolled back starts as FAULTY.
@@ -49,11 +45,11 @@ async def run_drive(
         await drive.aclose()
 
 
-async def _open_in_thread(threads: FileThreads, opening: Callable[[], _S]) -> _S:
+async def _open_in_thread[S: DriveStorage](threads: FileThreads, opening: Callable[[], S]) -> S:
     """Opens the storage in a thread. If the caller is cancelled, the thread closes it again."""
     is_given_up = False
 
-    def work() -> _S:
+    def work() -> S:
         threads.running.injector.hold()
         threads.running.injector.check_write()
         storage = opening()

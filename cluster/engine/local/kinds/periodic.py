@@ -1,7 +1,7 @@
 """Runs the periodic jobs of a drive. An error in a job may take the drive out of service but never stops the node."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import apsw
 import attrs
@@ -25,7 +25,7 @@ from cluster.engine.os_errors import (
 from cluster.engine.running_calls import RunningCalls
 from cluster.state.locations import DriveLocation
 
-Job: TypeAlias = Callable[[], Awaitable[None]]
+type Job = Callable[[], Awaitable[None]]
 _HUNG_POLLS = 3  # within the time after which a call counts as hung
 
 

@@ -4,7 +4,7 @@ import errno
 import os
 from contextlib import ExitStack
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from cluster.engine.index.sqlite import PAGE_BYTES
 from cluster.engine.local.file_system.file_ops import FileOps, make_direct_buffer
@@ -15,7 +15,7 @@ _MAX_ERRORS = 16  # in one piece, because a disk can take seconds for each
 _FOLIO_BYTES = 2 << 20  # the largest unit of the page cache
 _ADVISED_BYTES = 128 << 10  # the kernel may ignore the rest of a larger request
 
-Damage: TypeAlias = OSError | str  # a failed read, or what is wrong with the bytes
+type Damage = OSError | str  # a failed read, or what is wrong with the bytes
 DIFFERS = "the disk returns other bytes than were written"
 
 

@@ -5,7 +5,6 @@ import os
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeAlias
 
 from cluster.base.ids import DriveId
 from cluster.engine.local.file_system.directory_calls import call_for_directories
@@ -24,7 +23,7 @@ from cluster.state.durable_files import is_disk_error
 
 _LEFTOVERS = ("key-share.next", "node-key.old")  # nothing writes them again
 SMALL_FILES = (*COPIES, OPENED_FILE, "whereabouts.json", "key-share", "node-key", *_LEFTOVERS)
-_Version: TypeAlias = tuple[int, int, int]  # the inode, the mtime and the size of a file
+type _Version = tuple[int, int, int]  # the inode, the mtime and the size of a file
 
 
 class SmallFiles:
@@ -127,6 +126,6 @@ def _is_valid(name: str, data: bytes) -> bool:
             decode_format(data)
         else:
             json.loads(data)
-    except (FormatError, ValueError):
+    except FormatError, ValueError:
         return False
     return True

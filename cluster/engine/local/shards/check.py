@@ -53,7 +53,7 @@ def check_shard(
         files.close(fd)
 
 
-def _check(pieces: "_Pieces", cluster: ClusterId, row: ShardRow) -> Iterator[int]:
+def _check(pieces: _Pieces, cluster: ClusterId, row: ShardRow) -> Iterator[int]:
     """Verifies the header, each block, the owner and the footer of a file, in this order. Raises ShardFormatError.
 
     After about each piece, it yields the number of bytes that were read since the last time.

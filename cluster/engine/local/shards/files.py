@@ -438,7 +438,7 @@ def is_incomplete(path: Path, cluster: ClusterId, files: FileOps) -> bool:
     """Returns whether a shard file is missing, or is only the beginning of one. Raises OSError."""
     try:
         read_shard_identity(path, cluster, files)
-    except (FileNotFoundError, ShardFormatError):
+    except FileNotFoundError, ShardFormatError:
         return True
     return False
 

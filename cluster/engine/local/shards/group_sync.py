@@ -205,7 +205,7 @@ def _call_together(calls: Sequence[Callable[[], None]]) -> None:
     for call in calls[1:]:
         try:
             trio.lowlevel.start_thread_soon(call, results.put)
-        except (RuntimeError, MemoryError):
+        except RuntimeError, MemoryError:
             own.append(call)
     for call in own:
         results.put(outcome.capture(call))

@@ -37,14 +37,14 @@ class LocalShardFile:
         path = shard_path(self._root, self._header.data_id, self._header.position)
         try:
             return fill_blocks(path, self._header, first, into, self._cached)
-        except (DriveError, OSError):
+        except DriveError, OSError:
             return None
 
     def read_cached_digests(self, stripes: int) -> bytes | None:
         """See LocalShard."""
         try:
             footer = read_footer(self._root, self._cluster, self._header, stripes, self._cached)
-        except (DriveError, OSError):
+        except DriveError, OSError:
             return None
         return footer.digests
 
@@ -64,7 +64,7 @@ class LocalShardFile:
         number = self._running.begin("a read of a file")
         try:
             return read_direct(self._root, self._header, first, lengths, buffer, self._files)
-        except (DriveError, OSError):
+        except DriveError, OSError:
             return None
         finally:
             self._running.end(number)

@@ -3,7 +3,6 @@
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 from cluster.base.ids import ClusterId, DataId
 from cluster.drives.disk_errors import DiskErrorKind
@@ -20,8 +19,6 @@ from cluster.engine.local.shards.stage import is_row_shard
 from cluster.engine.os_errors import ErrorClass, StorageFailure, classify_error
 from cluster.engine.rows.shards import ROW_CORRUPT, ShardRows
 from cluster.erasure.shard_format import ShardHeader
-
-_T = TypeVar("_T")
 
 
 class ShardReads:
@@ -148,7 +145,7 @@ class ShardReads:
         text = error if isinstance(error, OSError) else str(error).removeprefix(f"{path.name}: ")
         self._health.report_error(DiskErrorKind.of_read(error), str(path), text)
 
-    async def _read_cached(self, header: ShardHeader, work: Callable[[], _T]) -> _T:
+    async def _read_cached[T](self, header: ShardHeader, work: Callable[[], T]) -> T:
         """Like `_read_file`. Wrong bytes are evicted from the page cache, where they would outlast their cause."""
         try:
             return await self._read_file(header, work)
@@ -159,9 +156,9 @@ class ShardReads:
                     await self._threads.run(lambda: self._files.evict(path))
             raise
 
-    async def _read_file(
-        self, header: ShardHeader | ShardRow, work: Callable[[], _T], *, may_take_long: bool = False
-    ) -> _T:
+    async def _read_file[T](
+        self, header: ShardHeader | ShardRow, work: Callable[[], T], *, may_take_long: bool = False
+    ) -> T:
         """Runs `work` in a thread, and queues the shard for repair if its file cannot be read."""
         try:
             return await self._threads.run(work, may_take_long=may_take_long)

@@ -128,7 +128,7 @@ class LocalStage:
         except OSError as error:
             self.abort()
             raise self._health.handle_write_error(error) from error
-        except (trio.Cancelled, DriveError):
+        except trio.Cancelled, DriveError:
             self.abort()
             raise
         if self._is_over:
@@ -138,7 +138,7 @@ class LocalStage:
         """Waits until the file is durable with its group. Raises DriveError, also after an abort."""
         try:
             await self._syncs.sync(self, writer.directory)
-        except (trio.Cancelled, DriveError):
+        except trio.Cancelled, DriveError:
             self.abort()
             raise
         self._require_writer()

@@ -6,7 +6,6 @@ Nothing is written, and no file stays open between reads, so that the disk can b
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import attrs
 import trio
@@ -19,8 +18,6 @@ from cluster.engine.local.format import inspect_directory
 from cluster.engine.local.medium import is_medium_error
 from cluster.engine.local.shards.files import read_blocks, read_footer
 from cluster.erasure.shard_format import ShardHeader
-
-_T = TypeVar("_T")
 
 
 @attrs.frozen
@@ -48,13 +45,13 @@ class UnindexedShards:
             lambda: read_footer(self._root, self._cluster, header, stripes, self._files).digests
         )
 
-    async def _read(self, read: Callable[[], _T]) -> _T:
+    async def _read[T](self, read: Callable[[], T]) -> T:
         """Runs `read` in a thread, after checking that the directory still holds the drive. Raises DriveError.
 
         That is a ShardCorruptError for a bad sector, but never a ShardMissingError.
         """
 
-        def work() -> _T:
+        def work() -> T:
             self._check_directory()
             return read()
 

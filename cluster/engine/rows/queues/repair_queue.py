@@ -3,7 +3,6 @@
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import product
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -29,7 +28,7 @@ from cluster.register.messages import Done, Failed, Reply, ReplyTo
 
 _PAGES_PASSED = 8  # of shards, for one page of those that are in the requested partitions
 
-RepairRequest: TypeAlias = ListMissingShards | FindLacking | DropMissingShards | ListShards
+RepairRequest = ListMissingShards | FindLacking | DropMissingShards | ListShards
 
 
 class QueuePage(msgspec.Struct, frozen=True):

@@ -341,7 +341,7 @@ def ask_api(path: str, new_object: ApiObject | None = None) -> ApiObject | None:
                 found: ApiObject = json.load(response)
                 return found
             return {} if response.status in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND} else None
-    except (OSError, ValueError, http.client.HTTPException):
+    except OSError, ValueError, http.client.HTTPException:
         return None
 
 

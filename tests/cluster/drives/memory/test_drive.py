@@ -33,7 +33,7 @@ async def read_each(drive, shard, blocks):
     for number, block in enumerate(blocks):
         try:
             views = await drive.read_blocks(shard, number, [len(block)])
-        except (ShardCorruptError, ShardMissingError):
+        except ShardCorruptError, ShardMissingError:
             continue
         assert bytes(views[0]) == block
         good += 1

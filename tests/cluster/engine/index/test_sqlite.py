@@ -382,7 +382,7 @@ def disk(tmp_path):
     try:
         subprocess.run(["mkfs.ext4", "-q", image], check=True, capture_output=True)
         subprocess.run(["mount", "-o", "loop", image, directory], check=True, capture_output=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("file systems cannot be mounted here")
     yield directory
     subprocess.run(["umount", "--lazy", directory], check=True)

@@ -33,7 +33,7 @@ class Io:
     path: str = ""
     offset: int = 0
     data: bytes = b""
-    fault: "SyncFault | None" = None
+    fault: SyncFault | None = None
 
 
 @attrs.frozen
@@ -164,7 +164,7 @@ class _File:
     durable: bytearray = attrs.field(factory=bytearray)
     pending: list = attrs.field(factory=list)
     entry_durable: bool = False
-    replaced: "_File | None" = None  # the file at this name until the directory is synced
+    replaced: _File | None = None  # the file at this name until the directory is synced
     # What was durable before each of the last syncs.
     before_syncs: deque = attrs.field(factory=lambda: deque([b""], maxlen=FORGOTTEN_SYNCS))
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import crc32c
 import msgspec
@@ -63,7 +63,7 @@ class JournalMark(msgspec.Struct, frozen=True, array_like=True, tag=4):
     index_mtime_ns: int = 0  # that of meta.db, if the phase is CLOSED
 
 
-Entry: TypeAlias = JournalStart | JournalRows | JournalCommit | JournalMark
+type Entry = JournalStart | JournalRows | JournalCommit | JournalMark
 encode_entry = msgspec.msgpack.Encoder().encode
 _decoder: msgspec.msgpack.Decoder[Entry] = msgspec.msgpack.Decoder(Entry)
 

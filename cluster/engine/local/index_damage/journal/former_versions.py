@@ -6,7 +6,6 @@ has forgotten the versions that these have replaced, so the commit of each such 
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TypeAlias
 
 import msgspec
 
@@ -35,7 +34,7 @@ from cluster.register.records import (
 from cluster.register.shared import referrer_row
 
 _READ_AHEAD_BYTES = 1 << 20
-_StoredRow: TypeAlias = tuple[bytes, bytes, int, bytes]  # row key, packed ballot, flags and state
+type _StoredRow = tuple[bytes, bytes, int, bytes]  # row key, packed ballot, flags and state
 
 
 class FormerVersion(msgspec.Struct, frozen=True, array_like=True):
@@ -134,7 +133,7 @@ def read_notes(
         with open_journal(root, files, read_ahead=_READ_AHEAD_BYTES) as journal:
             for entry, offset in journal.read_entries(start):
                 yield _keep_only_notes(entry), offset
-    except (DamagedJournalError, FileNotFoundError):
+    except DamagedJournalError, FileNotFoundError:
         return
     except OSError as error:
         if not is_medium_error(error):

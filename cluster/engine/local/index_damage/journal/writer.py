@@ -156,7 +156,7 @@ class Journal:
         self._committing = committing
         self._make_space = make_space
         self._file: _JournalFile | None = None
-        self._rewrite: Generator[bool, None, None] | None = None
+        self._rewrite: Generator[bool] | None = None
         self._backlog: _Backlog | None = None
         self._commit = 0  # the last commit of the index
         self._synced = 0  # the last commit that is durable in the file
@@ -384,7 +384,7 @@ class Journal:
 
     def _write_anew(
         self, open_index: Callable[[], Index], is_whole: Callable[[], bool], keep_ms: int
-    ) -> Generator[bool, None, None]:
+    ) -> Generator[bool]:
         """Writes a new journal and puts it in the place of the old one, yielding True after each step.
 
         The new file gets the recent notes of the old one, and then a snapshot of the index in pieces. The commits that
@@ -434,9 +434,7 @@ class Journal:
                 self._due_ms = self._next_due_ms
                 self._sync_name()
 
-    def _carry_notes(
-        self, new: _JournalFile, backlog: _Backlog, since_ms: int
-    ) -> Generator[bool, None, None]:
+    def _carry_notes(self, new: _JournalFile, backlog: _Backlog, since_ms: int) -> Generator[bool]:
         """Appends the recent notes of the old file to `new`, and has the commits after them go to `backlog`.
 
         Most of the file is read before the backlog begins, because that would overflow meanwhile.

@@ -7,7 +7,7 @@ detached pages are not changed and never used again, so those that were unreadab
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import islice
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -21,7 +21,7 @@ from cluster.register.keys import AFTER_ALL
 _MAX_DEPTH = 20  # as in SQLite
 _MAX_DETACHED_BYTES = 32 << 20  # of readable rows, which are held in memory
 
-ReadPage: TypeAlias = Callable[[int], bytes]  # raises BadPageError
+type ReadPage = Callable[[int], bytes]  # raises BadPageError
 
 
 class BadPageError(DamagedIndexError):

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Container, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import apsw
 import msgspec
@@ -60,7 +60,6 @@ from cluster.layout.document import Layout
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import AFTER_ALL
 
-_T = TypeVar("_T")
 # A disk with more damage than this, in one piece of work or waiting for its rows, is better off with a new index.
 _MAX_PAGES = 256
 _MAX_RANGES = 256
@@ -124,7 +123,7 @@ class IndexRepair:
 
     # -- work on the index
 
-    def read(self, index: Index, work: Callable[[Index], _T]) -> _T:
+    def read[T](self, index: Index, work: Callable[[Index], T]) -> T:
         """Returns `work(index)`, repairing the damage that it meets. Raises as `attempt`.
 
         The work is repeated if the losses change meanwhile, so `index.losses` was true for all of its queries.
@@ -173,7 +172,7 @@ class IndexRepair:
                 tables.store_value(db, LOSSES, losses)
             self.losses = losses
 
-    def attempt(self, work: Callable[[], _T], probe: Callable[[PageAccess], object]) -> _T:
+    def attempt[T](self, work: Callable[[], T], probe: Callable[[PageAccess], object]) -> T:
         """Returns `work()`. If that meets a damaged page, it is repeated after cutting the page where `probe` fails.
 
         Raises:
@@ -354,7 +353,7 @@ class IndexRepair:
                 suspects = access.pages_read
 
     def _add_cut(
-        self, access: PageAccess, pages: LivePages, among: Collection[int], plan: "_Plan"
+        self, access: PageAccess, pages: LivePages, among: Collection[int], plan: _Plan
     ) -> bool:
         """Adds the cut of one damaged page to the plan, and returns whether there was one `among` these pages.
 
@@ -388,7 +387,7 @@ class IndexRepair:
         if name in tables.QUEUES_OF_MOVES and is_being_filled(layout, self._drive):
             raise _unbounded(damage, "it lists shards that are moving to the drive")
 
-    def _carry_out(self, access: PageAccess, plan: "_Plan") -> None:
+    def _carry_out(self, access: PageAccess, plan: _Plan) -> None:
         """Commits the cuts in one transaction, together with the record of what they lose."""
         control = access.control()
         before = self.losses
@@ -445,7 +444,7 @@ class RepairingIndex(IndexCheck):
         super().__init__(root, vfs=vfs)
         self._repair = repair
 
-    def run(self, work: Callable[[Any], _T]) -> _T:
+    def run[T](self, work: Callable[[Any], T]) -> T:
         """See SqlIndex."""
         return self._repair.read(self, work)
 
