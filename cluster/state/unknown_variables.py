@@ -34,6 +34,7 @@ _OTHER_NAMES = (
     "SESSION_TOKEN",
     "SOURCE_ACCESS_KEY",
     "SOURCE_SECRET_KEY",
+    "SOURCE_SESSION_TOKEN",
     "TOKEN",
     # The units for systemd, `make cluster` and the tests read these.
     "OPTIONS",

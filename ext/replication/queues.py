@@ -6,7 +6,6 @@ It therefore survives crashes, and never runs far ahead of the transfers.
 """
 
 from collections.abc import Collection, Iterable, Sequence
-from os.path import commonprefix
 
 import msgspec
 from msgspec.structs import replace
@@ -18,6 +17,7 @@ from cluster.register.changes import Resubscribe, Subscription
 from cluster.register.records import ChangeKind
 from s3.buckets.replication import QUEUE_PREFIX, Replication, scan_queue, write_queue
 from s3.objects.causes import CauseName
+from s3.protocol.names import find_shared_start
 
 # The causes of the entries in the second queue.
 SCAN = "scan"
@@ -52,7 +52,7 @@ def lag_seconds(backlog: FeedBacklog, queue: str) -> float:
 def common_prefix(replication: Replication, destination: str) -> bytes:
     """Returns the beginning of all keys that the rules can send to a destination."""
     rules = (rule for rule in replication.rules if rule.enabled and rule.bucket == destination)
-    return commonprefix([rule.prefix or "" for rule in rules]).encode()  # noqa: RUF071 - no paths
+    return find_shared_start([rule.prefix or "" for rule in rules]).encode()
 
 
 def subscribe_to_writes(bucket: Bucket, replication: Replication) -> Resubscribe:

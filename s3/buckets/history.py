@@ -4,7 +4,6 @@ A removed version leaves no trace. What remains are the lifecycle rules, and a n
 rules that it once had, and of when it began to keep versions.
 """
 
-import os
 from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
@@ -13,6 +12,7 @@ from msgspec.structs import replace
 from s3.buckets.extension_settings import ExtensionSetting
 from s3.buckets.lifecycle import DAY_SECONDS, LifecycleRule
 from s3.buckets.settings import BucketSettings
+from s3.protocol.names import find_shared_start
 
 _MAX_FORMER = 16  # beyond that they are merged, because every request may read the settings
 
@@ -107,6 +107,6 @@ def _merge_horizons(horizons: Sequence[Horizon]) -> tuple[Horizon, ...]:
         for horizon in sorted(horizons, key=lambda horizon: horizon.time_ms)
     }
     if len(latest) > _MAX_FORMER:
-        common = os.path.commonprefix([horizon.prefix for horizon in latest])  # noqa: RUF071 - no paths
+        common = find_shared_start([horizon.prefix for horizon in latest])
         return (Horizon(common, max(latest.values())),)
     return tuple(replace(horizon, time_ms=time_ms) for horizon, time_ms in latest.items())

@@ -1,6 +1,7 @@
 """Checks bucket names and object keys ("Bucket naming rules" and "Naming Amazon S3 objects", S3 User Guide)."""
 
 import re
+from collections.abc import Sequence
 
 from cluster.base.cache import MIB, memoize
 from s3.errors import S3Error
@@ -40,3 +41,12 @@ def check_key(key: bytes) -> None:
         key.decode()
     except UnicodeDecodeError:
         raise S3Error("InvalidURI") from None
+
+
+def find_shared_start(prefixes: Sequence[str]) -> str:
+    """Returns the longest prefix with which all of these begin."""
+    prefix = min(prefixes, default="")
+    last = max(prefixes, default="")
+    while not last.startswith(prefix):
+        prefix = prefix[:-1]
+    return prefix

@@ -22,6 +22,8 @@ from cluster.register.records import decode_state, named_parts
 
 _ROW_BYTES = 200  # approximate size of a head row without its state
 _TREE_ROWS = 256
+# A repair leaves the entries of lost rows in these SQL indexes, and their queries skip them.
+_HARMLESS_FINDINGS = {"ok", *(f"wrong # of entries in index {name}" for name in ("gone", "outbox"))}
 type TreeKey = tuple[Any, ...]
 # All B-trees, each with its key. An SQL index also has the source of a query that reads it.
 TREES = {
@@ -49,6 +51,12 @@ class CheckedHeads:
     bad_bodies: list[tuple[RowKey, int]] = attrs.field(factory=list)  # (row, body rowid)
     # The missing shards, each with its owner's row and its position.
     lacking: dict[DataId, tuple[RowKey, int]] = attrs.field(factory=dict)
+
+
+def find_table_damage(db: apsw.Connection, table: str) -> str:
+    """Returns the first finding of SQLite's integrity check on a table and its indexes, or "". Raises apsw.Error."""
+    findings = (str(text) for (text,) in db.execute(f"PRAGMA integrity_check({table})").fetchall())
+    return next((finding for finding in findings if finding not in _HARMLESS_FINDINGS), "")
 
 
 class SqlChecks[Db: SqlConnection](SqlIndex[Db]):
@@ -163,10 +171,10 @@ class IndexCheck(Index, SqlChecks[apsw.Connection]):
 
     def _check_table(self, table: str) -> None:
         """Runs SQLite's integrity check on a table and its SQL indexes. Raises apsw.Error if it finds damage."""
-        finding = self._one(f"PRAGMA integrity_check({table})")[0]
+        finding = find_table_damage(self._db, table)
         if f"error code={apsw.SQLITE_IOERR_DATA}" in finding:
             raise apsw.exception_for(apsw.SQLITE_IOERR_DATA)  # as any other read of the page would
-        if finding != "ok":
+        if finding:
             raise apsw.CorruptError(finding.splitlines()[-1])
 
     def check_references(self) -> None:

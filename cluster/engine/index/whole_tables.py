@@ -13,7 +13,7 @@ import apsw
 import crc32c
 import msgspec
 
-from cluster.engine.index.check import TREES, TreeKey
+from cluster.engine.index.check import TREES, TreeKey, find_table_damage
 from cluster.engine.index.group_commit import COMMIT_SEQ
 from cluster.engine.index.losses import LOSSES
 from cluster.engine.index.rows import body_crc, unpack_bodies
@@ -82,11 +82,9 @@ def check_whole(index: Index) -> None:
     """Verifies the structure and the content of an index that is not in service. Raises apsw.Error."""
     # The repair of a page leaves unused pages, and references to lost rows.
     was_repaired = index.value(LOSSES) is not None
-    # The argument of the pragma is either a table, or the number of findings after which a check of all tables stops.
-    scopes = TABLES if was_repaired else ("1",)
-    for scope in scopes:
-        finding = str(index.connection.execute(f"PRAGMA integrity_check({scope})").fetchall()[0][0])
-        if finding != "ok":
+    # The scope is either a table, or the number of findings after which a check of all tables stops.
+    for scope in TABLES if was_repaired else ("3",):
+        if finding := find_table_damage(index.connection, scope):
             raise DamagedIndexError(f"its pages do not fit together ({finding.splitlines()[-1]})")
     if not was_repaired:
         check_totals(index)

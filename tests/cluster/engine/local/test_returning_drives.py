@@ -118,6 +118,7 @@ async def test_a_drive_that_lost_acknowledged_commits_is_never_readmitted(machin
 
     async def check(slots):
         await until_true(lambda: slots.find_damaged() == [drive])
+        await until_true(lambda: slots.drives[1].layout is not None)  # it is in quarantine
         assert await outcomes(slots, drive) == ["refused"]
         assert "commits were lost" in slots.drives[1].reason
         assert "storectl cluster recover" in slots.drives[1].reason

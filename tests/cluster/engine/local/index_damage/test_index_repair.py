@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import BucketId, ClusterId, DriveId, NodeId
-from cluster.engine.index.check import TREES
+from cluster.engine.index.check import TREES, find_table_damage
 from cluster.engine.index.file_format.free_list import find_first_trunk, offset_of, parse_trunk
 from cluster.engine.index.file_format.page_checksums import find_mismatches
 from cluster.engine.index.key_order import MisplacedPageError
@@ -143,7 +143,7 @@ def verify(directory, sample, damaged):
     if losses.miscounted:
         directory.recount(*losses.miscounted, directory.repair.cuts)
     for name in ("sqlite_schema", *TABLES):
-        assert db.execute(f"PRAGMA integrity_check({name})").fetchall() == [("ok",)]
+        assert not find_table_damage(db, name)
     read(directory, lambda index: index.check_pages())
     verify_totals(directory)
     found, lost = dump(directory), []
@@ -528,7 +528,7 @@ def test_zeros_in_place_of_the_end_of_a_long_key_hide_no_row(directory, method):
 
         assert all(read(directory, partial(is_known, one)) for one in keys)
         assert key in directory.repair.losses
-    assert directory.writer._db.execute("PRAGMA integrity_check(head)").fetchall() == [("ok",)]
+    assert not find_table_damage(directory.writer._db, "head")
 
 
 def test_zeros_in_place_of_the_end_of_a_long_key_do_not_put_it_into_a_gap(directory):
