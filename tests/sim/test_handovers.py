@@ -19,7 +19,7 @@ from cluster.healing.repair import completion
 from cluster.healing.repair.completion import Completion
 from cluster.healing.repair.shards import ShardRepair
 from cluster.metadata import usage
-from cluster.metadata.cover import CoverQuery
+from cluster.metadata.cover import Cover, CoverQuery
 from cluster.objects.write import moved_shards
 from cluster.register import acceptor, partitions
 from cluster.register.holdings import DriveRole, Holdings
@@ -304,6 +304,16 @@ def not_comparing_shards():
 
 
 # Each entry has a scenario, a mutant, and text from the expected violation.
+@contextmanager
+def without_new_tags():
+    """A read that asks all drives would find one whose totals need no tags."""
+    with (
+        replaced(RegisterRows, "update_tag", lambda _: lambda *_: None),
+        replaced(Cover, "list_compared", lambda _: lambda *_: []),
+    ):
+        yield
+
+
 MUTANTS = {
     "a drive keeps the rows of a partition that returns": (
         partition_that_returns, keeping_stale_rows, "I31",
@@ -331,7 +341,7 @@ MUTANTS = {
     ),
     "the usage of a partition is not counted": (
         still_bucket_during_growth,
-        lambda: replaced(RegisterRows, "update_tag", lambda _: lambda *_: None),
+        without_new_tags,
         "usage",
     ),
     "a listing does without the quorum of a partition": (
