@@ -228,7 +228,7 @@ class MovingWorld(ChangingWorld):
             self.follow()
 
     async def finish(self):
-        """Adds drives when too few are left. Without parity, it also lists them in the layout."""
+        """Adds drives where too few are left. Without parity, it also lists them in the layout."""
         while True:
             await trio.sleep(1)
             layout = self.follow()
@@ -239,6 +239,16 @@ class MovingWorld(ChangingWorld):
                         await process.core.rebalancer.list_drives()
             elif len(self._usable(layout)) < self.width(layout):
                 await self.add(layout)
+            elif (node := self._find_unreplaceable(layout)) is not None:
+                self.trace.log("add", node, self.add_drive(node).drive_id[-1])
+
+    def _find_unreplaceable(self, layout):
+        """Returns a node without a working drive, whose rebuild the others refuse so as to survive a machine."""
+        refusals = filter(None, (one.core.rebalancer._refusal for one in self.processes.values()))
+        refused = {drive for refusal in refusals for drive in refusal.drives}
+        working = {self.node_of(drive) for drive in self.hosted if drive.state in ANSWERING}
+        nodes = (one.node for one in usable_drives(layout) if one.drive in refused)
+        return next((node for node in nodes if node not in working), None)
 
     def _on_active_nodes(self, layout):
         active = {one.node for one in layout.nodes if one.state == "active"}
