@@ -268,7 +268,8 @@ class SlotKeeper:
             witnesses.set_watermark(self.drive_id, CommitWatermark(0, drive.storage.durable))
         if layout := read_layout(drive.layout.data):
             witnesses.hear_layout(self.drive_id, layout)
-            self._owner.review()
+            if layout.recovery is not None:
+                self._owner.review()
 
     @property
     def _is_alone(self) -> bool:
@@ -416,8 +417,9 @@ class SlotKeeper:
         if not isinstance(path, DriveUrl):
             self.errors.device = await self._offload(partial(name_device, path))
         testimony = await self._offload(partial(adopt_testimony, path, self.drive_id))
-        owner.witnesses.hear(self.drive_id, testimony)
-        owner.review()
+        if testimony != owner.witnesses.on_drives.get(self.drive_id):
+            owner.witnesses.hear(self.drive_id, testimony)
+            owner.review()
         self.verdict = owner.witnesses.judge(self.drive_id)
         if self.verdict is not None:
             self._slot = replace(self._slot, state=DriveState.FAULTY)

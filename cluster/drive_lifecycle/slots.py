@@ -182,7 +182,7 @@ class DriveSlots:
             for drive, verdict in verdicts.items()
             if verdict is not None and verdict.is_rival
         }
-        for verdict in rivals.values():
+        if verdict := next(iter(rivals.values()), None):
             raise ConfigError(
                 f"{verdict.explain()}. Drive {', drive '.join(rivals)}. `storectl salvage` copies the objects out "
                 "of the other side. Empty its directories before you mount them here again"

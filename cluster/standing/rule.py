@@ -6,7 +6,7 @@ entries are stored. A verdict is not, because an old copy has the id of the real
 """
 
 import enum
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -113,15 +113,21 @@ _ENDINGS = {
 def merge(testimonies: Sequence[Testimony]) -> Testimony:
     """Returns the newest entries for each drive, with the author of the first testimony."""
     watermarks: dict[bytes, CommitWatermark] = {}
-    fates: dict[bytes, Fate] = {}
     for testimony in testimonies:
         for drive, watermark in testimony.watermarks.items():
             watermarks[drive] = max(
                 watermark, watermarks.get(drive, watermark), key=_rank_watermark
             )
+    return Testimony(watermarks, merge_fates(testimonies).fates, testimonies[0].author)
+
+
+def merge_fates(testimonies: Iterable[Testimony]) -> Testimony:
+    """Returns the newest fate of each drive, and nothing else."""
+    fates: dict[bytes, Fate] = {}
+    for testimony in testimonies:
         for drive, fate in testimony.fates.items():
             fates[drive] = max(fate, fates.get(drive, fate), key=_rank_fate)
-    return Testimony(watermarks, fates, testimonies[0].author)
+    return Testimony(fates=fates)
 
 
 def _rank_watermark(watermark: CommitWatermark) -> tuple[int, int]:
@@ -153,7 +159,7 @@ def judge(
                 "have writes that the other lacks"
             )
             return DriveVerdict(Standing.RIVAL, reason)
-    newest = merge([outside, *on_drives.values()])
+    newest = merge_fates([outside, *on_drives.values()])
     if cause := newest.find_ending(drive):
         return DriveVerdict(Standing.ENDED, _ENDINGS[cause], cause is FateCause.LOST_COMMITS)
     # The operator has accepted the loss of what only an ended drive has seen. Its own ending comes with new watermarks.

@@ -27,6 +27,7 @@ from cluster.standing.rule import (
     have_same_recovery,
     judge,
     merge,
+    merge_fates,
     read_endings,
 )
 from cluster.state.directory import STANDING_FILE
@@ -89,7 +90,7 @@ class Witnesses:
 
     def hear(self, drive: DriveId, testimony: Testimony) -> None:
         """Takes the entries of a drive's note."""
-        fates = merge([self.on_drives.get(drive, testimony), testimony]).fates
+        fates = merge_fates([self.on_drives.get(drive, testimony), testimony]).fates
         self.on_drives[drive] = replace(testimony, fates=fates)
 
     def hear_layout(self, drive: DriveId, layout: Layout) -> None:
@@ -168,7 +169,7 @@ class Witnesses:
 
     def _find_fate(self, drive: DriveId) -> Testimony:
         """Returns the newest fate that any witness holds for a drive, and nothing else."""
-        fates = merge([self.ledger, *self.on_drives.values()]).fates
+        fates = merge_fates([self.ledger, *self.on_drives.values()]).fates
         return Testimony(fates={drive: fates[drive]} if drive in fates else {})
 
     async def store(self) -> None:
