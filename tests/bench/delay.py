@@ -80,7 +80,9 @@ def _delaying_network():
         ip link set delay mtu 1500 txqueuelen 10000 up"""
     subprocess.run(["sh", "-ec", script], check=True)
     seconds = multiprocessing.RawValue("d", 0.0)
-    relay = multiprocessing.Process(target=_reflect, args=(tun, seconds), daemon=True)
+    relay = multiprocessing.get_context("fork").Process(
+        target=_reflect, args=(tun, seconds), daemon=True
+    )
     relay.start()
     try:
         yield seconds

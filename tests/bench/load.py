@@ -201,7 +201,7 @@ def run_load(endpoints, batches, *, seconds, processes=1):
     workers = []
     for number in range(processes):
         ours, theirs = multiprocessing.Pipe()
-        process = multiprocessing.Process(
+        process = multiprocessing.get_context("fork").Process(
             target=_worker,
             args=(batches[number::processes], seconds, theirs),
             daemon=True,

@@ -88,7 +88,7 @@ DEVIATIONS = (
         "The start uses `whereabouts.json` instead, and writes the file anew.",
     ),
     Deviation(
-        "drive/watermarks",
+        "drive/standing",
         READ_FAULTS,
         Finding.NOT_REPORTED,
         "The start relies on the other witnesses of a rollback, and writes the file anew.",
