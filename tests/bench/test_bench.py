@@ -203,6 +203,9 @@ def git(*arguments):
 
 @pytest.mark.long
 @pytest.mark.e2e
+@pytest.mark.filterwarnings(
+    "ignore:.*use of fork"
+)  # the workers need their iterators, and use no lock
 def test_the_servers_of_another_commit_are_measured(tmp_path, monkeypatch):
     root = Path(cli.__file__).parents[1]
     repository = tmp_path / "repository"

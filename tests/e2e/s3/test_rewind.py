@@ -204,7 +204,8 @@ def test_the_new_versions_are_replicated(node, tmp_path):
         write(node, "source", {"k": b"new", "added": b"new"})
         block_until(lambda: count_versions(remote, "copy") == 3, 60)
         text_output(node, "bucket", "rewind", "source", to, "--yes")
-        block_until(lambda: contents(remote, "copy") == {"k": b"old"}, 60)
+        block_until(lambda: count_versions(remote, "copy") == 5, 60)
+        assert contents(remote, "copy") == {"k": b"old"}
 
 
 def test_a_migrated_version_counts_from_its_arrival_also_after_a_crash(node):

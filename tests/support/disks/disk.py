@@ -208,9 +208,14 @@ class Disk:
     def fill(self, leaving_bytes: int = 0) -> None:
         """Takes the free space, as another program might."""
         with (self.path / "foreign").open("ab", 0) as file:
-            bulk = shutil.disk_usage(self.path).free - (leaving_bytes or 16 * MIB)
-            if bulk > 0:
-                os.posix_fallocate(file.fileno(), file.tell(), bulk)
+            # The file system may refuse a request for less than its free space, because of its reserves.
+            most = 1 << 50
+            while (
+                bulk := min(most, shutil.disk_usage(self.path).free - (leaving_bytes or 16 * MIB))
+            ) > MIB:
+                with _until_error(errno.ENOSPC):
+                    os.posix_fallocate(file.fileno(), file.seek(0, os.SEEK_END), bulk)
+                most = bulk // 2
             if leaving_bytes:
                 return
             # A sync releases what the file system has reserved for delayed writes.

@@ -6,6 +6,7 @@ import os
 import secrets
 import subprocess
 import time
+import urllib.error
 import urllib.request
 from pathlib import Path
 
@@ -68,6 +69,9 @@ def running_minio(
 def _is_ready(endpoint: str) -> bool:
     try:
         urllib.request.urlopen(f"{endpoint}/minio/health/cluster", timeout=10).close()
+    except urllib.error.HTTPError as refusal:
+        refusal.close()
+        return False
     except OSError:
         return False
     return True

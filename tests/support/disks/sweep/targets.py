@@ -190,6 +190,7 @@ _PLACES = (
     _page("shard", "leaf", name="shard-file-leaf", holding=b"large/"),
     *(_page(tree, role) for tree in ("upload", "gone", "note") for role in ("root", "leaf")),
     _page("ctl", "root", (*READ_FAULTS, Fault.LOST_WRITE)),
+    _page("ctl", "overflow"),
     _page("fence", "root", (*READ_FAULTS, Fault.MISDIRECTED_WRITE)),
     _page("usage", "root", (*READ_FAULTS, Fault.LOST_WRITE)),
     *(_page(tree, "root") for tree in _SMALL_TREES),

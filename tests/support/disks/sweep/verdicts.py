@@ -88,6 +88,18 @@ DEVIATIONS = (
         "The start uses `whereabouts.json` instead, and writes the file anew.",
     ),
     Deviation(
+        "index/ctl-overflow",
+        (Fault.READ_ERROR, Fault.GARBAGE),
+        Finding.INDEX_REBUILT,
+        "The page belongs to the control values, which concern every row.",
+    ),
+    Deviation(
+        "index/ctl-overflow",
+        (Fault.ZEROS,),
+        Finding.NOT_REPORTED,
+        "The drive's copy of the layout cannot be decoded, and the start writes it anew.",
+    ),
+    Deviation(
         "drive/standing",
         READ_FAULTS,
         Finding.NOT_REPORTED,
