@@ -2,6 +2,7 @@
 
 from collections import OrderedDict
 from collections.abc import Sequence
+from functools import partial
 
 import trio
 
@@ -12,13 +13,13 @@ from cli.migrate.keys import list_copies, migrate_key
 from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
 from cli.migrate.settings import copy_settings, prepare_bucket
-from cli.migrate.source import MigrationSource, SourceListing
+from cli.migrate.source import SourceListing
 from cluster.base.supervision import run_together
 from ext.remotes.listing import KeyListing, ListedKey, ListedVersion
 from s3.remote import RemoteError
 
 _Job = tuple[str, Sequence[ListedVersion], Sequence[ListedVersion]]  # key, originals, copies
-_KEYS_AHEAD = 1000  # so that the tasks have work while the next page is listed
+_VERSIONS_AHEAD = 2000  # of both sides, so that the tasks have work while the next page is listed
 _OTHER_SOURCE = (
     "The source does not seem to be the bucket that was copied here before, so --delete has changed nothing. If the "
     "source has lost its data, restore it from the target first. Once it has everything that should be kept, run the "
@@ -28,6 +29,35 @@ _SURPLUS_BUCKET = (
     "Only the target has this bucket, and --delete leaves it alone. If it was deleted from the source, delete it from "
     "the target with its objects. Otherwise, name the buckets to copy."
 )
+
+
+class _JobQueue:
+    """The keys that wait for a task. It is bounded by their versions, because a key may have thousands."""
+
+    def __init__(self) -> None:
+        self._sender, self._receiver = trio.open_memory_channel[_Job](_VERSIONS_AHEAD)
+        self._versions = 0
+        self._has_space = trio.Event()
+
+    async def send(self, job: _Job) -> None:
+        """Adds a key once there is space. Only one task may call it."""
+        while self._versions >= _VERSIONS_AHEAD:
+            self._has_space = trio.Event()
+            await self._has_space.wait()
+        _, originals, copies = job
+        self._versions += len(originals) + len(copies)
+        await self._sender.send(job)
+
+    def close(self) -> None:
+        """Lets `work` return when all keys are done."""
+        self._sender.close()
+
+    async def work(self, bucket: BucketMigration) -> None:
+        """Migrates one key after the other. Raises RemoteError if a server cannot be reached."""
+        async for key, originals, copies in self._receiver:
+            self._versions -= len(originals) + len(copies)
+            self._has_space.set()
+            await migrate_key(bucket, key, originals, copies)
 
 
 async def migrate_bucket(run: Migration, name: str) -> None:
@@ -79,17 +109,13 @@ async def _migrate_keys(
     bucket: BucketMigration, first: ListedKey | None, originals: SourceListing
 ) -> None:
     """Migrates all keys in parallel. `first` has already been taken from the listing `originals`."""
-    jobs, pending = trio.open_memory_channel[_Job](_KEYS_AHEAD)
-
-    async def work() -> None:
-        async for job in pending:
-            await migrate_key(bucket, *job)
+    jobs = _JobQueue()
 
     async def list_keys() -> None:
-        async with jobs:
-            await _merge_listings(bucket, first, originals, jobs)
+        await _merge_listings(bucket, first, originals, jobs)
+        jobs.close()
 
-    workers = [work] * bucket.run.parallel
+    workers = [partial(jobs.work, bucket)] * bucket.run.parallel
     await run_together(list_keys, *workers)
 
 
@@ -97,7 +123,7 @@ async def _merge_listings(
     bucket: BucketMigration,
     original: ListedKey | None,
     originals: SourceListing,
-    jobs: trio.MemorySendChannel[_Job],
+    jobs: _JobQueue,
 ) -> None:
     """Sends a job for each key that either side has.
 
@@ -105,7 +131,7 @@ async def _merge_listings(
     strings by code point, which is the order of their UTF-8 bytes.
     """
     highest_key = ""
-    copies = KeyListing(bucket.run.target, bucket.name)
+    copies = KeyListing(bucket.run.target, bucket.name, wants_digests=True)
     copy = None if bucket.is_new and bucket.run.is_dry_run else await copies.next()
     passed = OrderedDict[str, Sequence[ListedVersion]]()  # the source may list these keys late
     while original is not None or copy is not None:
@@ -125,12 +151,3 @@ async def _merge_listings(
         original = await originals.next()
     for key, key_copies in passed.items():
         await jobs.send((key, [], key_copies))
-
-
-async def count_keys(source: MigrationSource, name: str) -> int:
-    """Returns the number of keys in a bucket, including deleted ones that have versions. Raises RemoteError."""
-    listing = await source.listing(name, lambda _: None)
-    count = 0
-    while await listing.next() is not None:
-        count += 1
-    return count

@@ -40,7 +40,7 @@ class CheckedListing:
     _is_checked: bool = attrs.field(init=False, default=True)
 
     def __attrs_post_init__(self) -> None:
-        self._versions = KeyListing(self._server, self._bucket)
+        self._versions = KeyListing(self._server, self._bucket, wants_digests=True)
         self._objects = KeyListing(self._server, self._bucket, has_versions=False)
 
     async def next(self) -> ListedKey | None:

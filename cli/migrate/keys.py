@@ -103,10 +103,11 @@ async def _reconcile(
         copies = await _delete_surplus(bucket, key, copies)
         plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
     for original, copy in plan.present:
-        if not (run.is_quick or original.is_marker):
+        if not (run.is_quick or original.is_marker or copy.has_attributes_of(original)):
             await _update(bucket, key, original, copy)
         await _record(bucket, key, original, copy.version_id)
         run.report.counts.present_versions += 1
+        run.report.counts.present_bytes += original.size
     replaced = await _copy_missing(bucket, key, originals, copies, plan.missing)
     for original in plan.overtaken:
         bucket.report(unreadable.get(original, _OVERTAKEN), key, original)

@@ -6,46 +6,51 @@ from contextlib import suppress
 
 import trio
 from rich.console import Console
-from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
+from rich.progress import BarColumn, Progress, TextColumn
 
-from cli.migrate.buckets import count_keys
 from cli.migrate.context import Migration
+from cli.migrate.progress import MigrationProgress
 from cli.migrate.report import Finding, MigrationCounts, MigrationReport
+from cli.migrate.source import MigrationSource
 from cli.output.console import paragraph
 from cli.output.text import escaped, format_size, plural
 from s3.remote import RemoteError
 
 _REFRESH_SECONDS = 0.25
+_COUNT_AFTER_SECONDS = 2.0  # a shorter run does without the second listing
 _LINE_SECONDS = 30.0  # between two lines of progress if standard error is not a terminal
 
 
 async def show_progress(run: Migration, buckets: Sequence[str]) -> None:
-    """Shows the progress on standard error until it is cancelled. For a bar, it lists the source a second time."""
-    counts = run.report.counts
-    began = trio.current_time()
-
-    def describe() -> str:
-        rate = format_size(int(counts.copied_bytes / max(1, trio.current_time() - began)))
-        return f"{counts.examined_keys:,} keys, {format_size(counts.copied_bytes)} copied, {rate}/s"
-
-    while not sys.stderr.isatty():
-        await trio.sleep(_LINE_SECONDS)
-        print(describe(), file=sys.stderr, flush=True)
-    columns = BarColumn(), TextColumn("{task.description}"), TimeRemainingColumn()
-    console = Console(stderr=True)
-    with Progress(*columns, console=console, transient=True, speed_estimate_period=300) as bar:
-        task = bar.add_task("", total=None)
-
-        async def find_total() -> None:
-            with suppress(RemoteError):  # the migration meets the same error, and reports it
-                key_counts = [await count_keys(run.source, name) for name in buckets]
-                bar.update(task, total=sum(key_counts))
-
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(find_total)
+    """Shows the progress on standard error until it is cancelled. For the total, it lists the source a second time."""
+    progress = MigrationProgress(run.report.counts, trio.current_time())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_count_source, run.source, buckets, progress)
+        while not sys.stderr.isatty():
+            await trio.sleep(_LINE_SECONDS)
+            print(progress.describe(trio.current_time()), file=sys.stderr, flush=True)
+        columns = BarColumn(), TextColumn("{task.description}")
+        with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
+            task = bar.add_task("", total=None)
             while True:
-                bar.update(task, completed=counts.examined_keys, description=describe())
+                line = progress.describe(trio.current_time())
+                bar.update(
+                    task, completed=progress.done_work, total=progress.total_work, description=line
+                )
                 await trio.sleep(_REFRESH_SECONDS)
+
+
+async def _count_source(
+    source: MigrationSource, buckets: Sequence[str], progress: MigrationProgress
+) -> None:
+    await trio.sleep(_COUNT_AFTER_SECONDS)
+    for name in buckets:
+        with suppress(RemoteError):  # the migration meets the same error, and reports it
+            listing = await source.unchecked_listing(name)
+            while (listed := await listing.next()) is not None:
+                progress.total_versions += len(listed.versions)
+                progress.total_bytes += sum(version.size for version in listed.versions)
+    progress.is_counted = True
 
 
 def print_report(report: MigrationReport, *, is_dry_run: bool) -> None:

@@ -50,6 +50,7 @@ class MigrationCounts(msgspec.Struct):
     copied_markers: int = 0
     copied_bytes: int = 0
     present_versions: int = 0  # including delete markers
+    present_bytes: int = 0
     updated_versions: int = 0  # their tags, retention or legal hold had changed
     deleted_versions: int = 0
     compared_bytes: int = 0

@@ -164,6 +164,10 @@ class ServerSource(MigrationSource):
         is_versioned = await self.setting(bucket, "versioning") is not None
         return CheckedListing(self._server, bucket, report, is_versioned)
 
+    async def unchecked_listing(self, bucket: str, /) -> SourceListing:
+        """Lists only the versions."""
+        return KeyListing(self._server, bucket)
+
     async def versions(self, bucket: str, key: str) -> list[ListedVersion]:
         """Lists the key."""
         return await find_versions(self._server, bucket, key)

@@ -95,6 +95,10 @@ class MigrationSource(abc.ABC):
     async def listing(self, bucket: str, report: Callable[[Finding], None], /) -> SourceListing:
         """Begins a listing. What it leaves out goes to `report` before it returns any later key."""
 
+    async def unchecked_listing(self, bucket: str, /) -> SourceListing:
+        """Begins the cheapest listing, which is good enough for an estimate."""
+        return await self.listing(bucket, lambda _: None)
+
     @abc.abstractmethod
     async def versions(self, bucket: str, key: str) -> list[ListedVersion]:
         """Returns the versions that a key has now, oldest first."""

@@ -10,10 +10,12 @@ import attrs
 import msgspec
 
 from cluster.objects.model import NULL
-from s3.objects.imports import ETAG_FORMAT
+from s3.objects.imports import DIGEST_ELEMENT, DIGESTS_HEADER, ETAG_FORMAT
 from s3.protocol.dates import parse_date
 from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
+
+_FULL_PAGE = 1000  # entries
 
 
 class ListedVersion(msgspec.Struct, frozen=True, kw_only=True):
@@ -24,6 +26,7 @@ class ListedVersion(msgspec.Struct, frozen=True, kw_only=True):
     etag: str = ""  # without quotes
     size: int = 0
     is_marker: bool = False
+    attribute_digest: str = ""  # of its metadata, tags and lock, if the listing has one
 
     @property
     def query(self) -> dict[str, str]:
@@ -39,6 +42,10 @@ class ListedVersion(msgspec.Struct, frozen=True, kw_only=True):
     def keeps_etag(self) -> bool:
         """Whether its ETag has a form that can be imported."""
         return ETAG_FORMAT.fullmatch(self.etag) is not None
+
+    def has_attributes_of(self, other: ListedVersion) -> bool:
+        """Returns whether the listings prove that both have the same metadata, tags and lock."""
+        return self.attribute_digest != "" and self.attribute_digest == other.attribute_digest
 
     def has_etag(self, etag: str) -> bool:
         """Returns whether an ETag from another response, with or without quotes, is its own, or either is empty."""
@@ -67,13 +74,15 @@ class KeyListing:
     """The keys with a prefix, sorted within each page. It holds one page, and all versions of one key, in memory.
 
     Without `has_versions`, or once the server has said that it cannot list versions, it lists the current objects.
+    With `wants_digests`, it asks a storectl for the digests of the attributes.
     """
 
     _server: RemoteS3
     _bucket: str
     _prefix: str = ""
-    _page_size: int = 1000
+    _page_size: int = _FULL_PAGE
     _has_versions: bool = True
+    _wants_digests: bool = False
     _position: dict[str, str] | None = attrs.field(factory=dict)  # None after the last page
     _unfinished: dict[str, list[ListingEntry]] = attrs.field(factory=dict)
     _keys: deque[tuple[str, list[ListingEntry]]] = attrs.field(factory=deque)
@@ -82,6 +91,8 @@ class KeyListing:
         """Returns the next key, or None at the end. Raises RemoteError."""
         while not self._keys and self._position is not None:
             await with_retries(partial(self._read_page, self._position))
+            if not self._keys:  # a long history would take many small pages
+                self._page_size = _FULL_PAGE
         if not self._keys:
             return None
         key, entries = self._keys.popleft()
@@ -101,7 +112,10 @@ class KeyListing:
     async def _read_page(self, position: dict[str, str]) -> None:
         kind = {"versions": ""} if self._has_versions else {"list-type": "2"}
         query = {"encoding-type": "url", "max-keys": str(self._page_size), "prefix": self._prefix}
-        request = RemoteRequest("GET", self._bucket, query=kind | query | position)
+        headers = {}
+        if self._wants_digests and self._server.is_storectl:
+            headers[DIGESTS_HEADER] = "true"
+        request = RemoteRequest("GET", self._bucket, query=kind | query | position, headers=headers)
         try:
             page = await self._server.document(request)
         except RemoteError as error:
@@ -208,4 +222,5 @@ def _version_of(entry: Element) -> ListedVersion:
         mtime_ms=mtime_ms,
         etag=(entry.get("ETag") or "").strip('"'),
         size=int(entry.get("Size") or ""),
+        attribute_digest=entry.get(DIGEST_ELEMENT) or "",
     )

@@ -40,6 +40,9 @@ PROVENANCE_QUERY = "storectl-provenance"  # the sub-resource of that operation, 
 OTHER_ACCOUNTS = "x-storectl-other-accounts"
 # "keep" or "drop", in HeadBucket and in CreateBucket (ADR 97). A server that always keeps them ignores it.
 SLASHES_HEADER = "x-storectl-leading-slashes"
+# With "true", it asks ListObjectVersions for the element below. Servers that do not know it ignore it.
+DIGESTS_HEADER = "x-storectl-attribute-digests"
+DIGEST_ELEMENT = "AttributeDigest"
 REPLICA_ATTRIBUTES = "storectl-replica"  # the sub-resource of PutReplicaAttributes
 IMPORT_STATUS = "storectl-import"  # the sub-resource of GetImportStatus; its value names a bucket
 NOTHING_IMPORTED = "NoSuchConfiguration"  # its error code unless the store has imported MinIO

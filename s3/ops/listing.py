@@ -23,7 +23,9 @@ from cluster.objects.model import (
 from s3.buckets.ownership import owner_xml
 from s3.encryption.digests import is_encrypted
 from s3.errors import S3Error, invalid_argument
+from s3.objects.attribute_digests import attribute_digest_xml
 from s3.objects.etags import ETagCodec, cluster_codec, codec_to_read
+from s3.objects.imports import DIGESTS_HEADER
 from s3.objects.listed_metadata import listed_metadata_xml
 from s3.objects.metadata import STANDARD, checksum_kind_xml, decode, size_of
 from s3.objects.restores import read_restore_statuses, restore_status_xml, wants_restore_status
@@ -49,6 +51,7 @@ class ListParams(msgspec.Struct, frozen=True, kw_only=True):
     encoding_type: str | None
     shows_restores: bool
     shows_metadata: bool
+    shows_digests: bool
 
     @classmethod
     def of(cls, request: S3Request, limit_name: str = "max-keys") -> ListParams:
@@ -68,6 +71,7 @@ class ListParams(msgspec.Struct, frozen=True, kw_only=True):
             encoding_type=encoding,
             shows_restores=wants_restore_status(request.headers),
             shows_metadata=query.get("metadata") == "true",
+            shows_digests=request.headers.get(DIGESTS_HEADER.encode()) == "true",
         )
 
     def element(self, name: str, value: bytes | None) -> str:
@@ -185,12 +189,9 @@ def _contents(
     )
 
 
-async def _metadata(
-    request: S3Request, key: bytes, version_id: bytes | None, attributes: bytes
-) -> str:
+async def _need_of_entry(request: S3Request, key: bytes, version_id: bytes | None) -> Need:
     await trio.lowlevel.checkpoint()  # policies are evaluated for each of up to 1,000 entries
-    version = Need(request.target.action, request.bucket, key, version_id)
-    return listed_metadata_xml(request.access, version, attributes)
+    return Need(request.target.action, request.bucket, key, version_id)
 
 
 async def _entries(
@@ -207,7 +208,8 @@ async def _entries(
         if not entry.is_prefix:
             optional = restores.get(entry.key, "")
             if params.shows_metadata:
-                optional += await _metadata(request, entry.key, None, entry.versions[0].attributes)
+                need = await _need_of_entry(request, entry.key, None)
+                optional += listed_metadata_xml(request.access, need, entry.versions[0].attributes)
             contents.append(_contents(entry, params, bucket, optional, with_owner=with_owner))
     prefixes = [
         f"<CommonPrefixes><Prefix>{params.encode(entry.key)}</Prefix></CommonPrefixes>"
@@ -314,12 +316,13 @@ async def list_object_versions(
     xml += element("IsTruncated", listing.resume is not None)
     stored = (entry.version.etag for entry in listing.entries if entry.version is not None)
     codec = await codec_to_read(context, bucket, stored)
+    now = context.earliest_now()
     rows = []
     for number, entry in enumerate(listing.entries, 1):
         if number % _ENTRIES_PER_TURN == 0:
             await wait_for_turn()
         if entry.version is not None:
-            rows.append(await _row(request, entry, params, bucket, codec))
+            rows.append(await _row(request, entry, params, bucket, codec, now))
     rows += [
         f"<CommonPrefixes>{params.element('Prefix', entry.key)}</CommonPrefixes>"
         for entry in listing.entries
@@ -340,7 +343,12 @@ def _next_markers(listing: VersionListing, params: ListParams) -> str:
 
 
 async def _row(
-    request: S3Request, entry: VersionEntry, params: ListParams, bucket: Bucket, codec: ETagCodec
+    request: S3Request,
+    entry: VersionEntry,
+    params: ListParams,
+    bucket: Bucket,
+    codec: ETagCodec,
+    now: float,
 ) -> str:
     version = entry.version
     assert version is not None
@@ -355,9 +363,12 @@ async def _row(
     etag = codec.for_client(entry.key, version.etag)
     storage_class = meta.storage_class or STANDARD
     optional = restore_status_xml(version.tiered) if params.shows_restores else ""
-    if params.shows_metadata:
-        version_id = version.version_id or NULL_VERSION
-        optional += await _metadata(request, entry.key, version_id, version.attributes)
+    if params.shows_metadata or params.shows_digests:
+        need = await _need_of_entry(request, entry.key, version.version_id or NULL_VERSION)
+        if params.shows_metadata:
+            optional += listed_metadata_xml(request.access, need, version.attributes)
+        if params.shows_digests:
+            optional += attribute_digest_xml(request.access, need, version.attributes, now)
     return (
         f'<Version>{xml}<ETag>"{etag}"</ETag>{checksum_kind_xml(meta)}<Size>{size_of(version)}</Size>{owner}'
         f"<StorageClass>{storage_class}</StorageClass>{optional}</Version>"

@@ -1,0 +1,110 @@
+"""Between two stores, a repeated `storectl migrate` costs the listings and the changes."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from datetime import timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from tests.support.e2e.node import running_node
+from tests.support.metrics.scraping import Scraper, create_token
+from tests.support.migrate.stores import LATER, connect, fill, migrate, snapshot
+
+pytestmark = pytest.mark.e2e
+VERSIONS = 2000
+
+
+@pytest.fixture(scope="module")
+def stores(tmp_path_factory):
+    root = tmp_path_factory.mktemp("repeated")
+    options = {"drives": 1, "is_backed_up": True, "arguments": ("--admin-listen", "127.0.0.1:0")}
+    with (
+        running_node(root / "source", **options) as source,
+        running_node(root / "target", **options) as target,
+        closing(connect(source)) as old,
+        closing(connect(target)) as new,
+    ):
+        nodes = source, target
+        scrapers = [Scraper(node, create_token(node, "admin:GetMetrics")) for node in nodes]
+        yield SimpleNamespace(nodes=nodes, old=old, new=new, scrapers=scrapers)
+
+
+def counted_run(stores, *arguments, **labels):
+    """Migrates, and returns the report and the number of requests that both nodes have answered."""
+
+    def count():
+        return sum(one.value("s3_requests_total", **labels) or 0 for one in stores.scrapers)
+
+    before = count()
+    report = migrate(*stores.nodes, *arguments, status=None)
+    return report, count() - before
+
+
+def test_no_unchanged_version_is_read(stores):
+    fill(stores.old)
+    buckets = "locked", "plain", "suspended", "versioned"
+    migrate(*stores.nodes, *buckets)
+    report, heads = counted_run(stores, *buckets, "--delete", operation="HeadObject")
+    assert (report["is_complete"], report["counts"]["copied_versions"], heads) == (True, 0, 0)
+
+
+def retention(mode, days):
+    until = {"Mode": mode, "RetainUntilDate": LATER + timedelta(days)}
+    return {"Retention": until, "BypassGovernanceRetention": True}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "side", "operation", "arguments"),
+    [
+        ("tags", "old", "put_object_tagging", {"Tagging": {"TagSet": [{"Key": "a", "Value": "c"}]}}),
+        ("no-tags", "old", "delete_object_tagging", {}),
+        ("longer", "old", "put_object_retention", retention("GOVERNANCE", 1)),
+        ("mode", "old", "put_object_retention", retention("COMPLIANCE", 0)),
+        ("hold", "old", "put_object_legal_hold", {"LegalHold": {"Status": "ON"}}),
+        ("copy-tags", "new", "delete_object_tagging", {}),
+        ("copy-shorter", "new", "put_object_retention", retention("GOVERNANCE", -1)),
+        ("copy-hold", "new", "put_object_legal_hold", {"LegalHold": {"Status": "ON"}}),
+    ],
+)  # fmt: skip
+def test_a_change_of_an_old_version_is_found(stores, name, side, operation, arguments):
+    stores.old.create_bucket(Bucket=name, ObjectLockEnabledForBucket=True)
+    where = {"Bucket": name, "Key": "k"}
+    lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": LATER}
+    oldest, *_ = [
+        stores.old.put_object(**where, **lock, Tagging="a=b", ChecksumAlgorithm="CRC32")
+        for _ in range(3)
+    ]
+    migrate(*stores.nodes, name)
+    getattr(getattr(stores, side), operation)(**where, VersionId=oldest["VersionId"], **arguments)
+    report, heads = counted_run(stores, name, "--delete", operation="HeadObject")
+    assert (report["is_complete"], report["counts"]["updated_versions"], heads) == (True, 1, 2)
+    assert snapshot(stores.new, name) == snapshot(stores.old, name)
+    assert counted_run(stores, name, operation="HeadObject")[1] == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "keys"), [("unversioned", VERSIONS), ("shallow", VERSIONS), ("deep", 3)]
+)
+def test_a_hundred_unchanged_versions_cost_less_than_a_request(stores, name, keys):
+    old = stores.old
+    old.create_bucket(Bucket=name, ObjectLockEnabledForBucket=name != "unversioned")
+    old.put_object(Bucket=name, Key="first")
+    migrate(*stores.nodes, name)
+    _, for_bucket = counted_run(stores, name, "--delete")
+
+    def write(number):
+        if name == "deep" and number % 10 == 0:
+            old.delete_object(Bucket=name, Key=str(number % keys))
+        else:
+            old.put_object(Bucket=name, Key=str(number % keys), Tagging=f"n={number}")
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(write, range(VERSIONS)))
+    migrate(*stores.nodes, name)
+    report, requests = counted_run(stores, name, "--delete")
+    assert (report["findings"], report["counts"]["present_versions"]) == ([], VERSIONS + 1)
+    assert for_bucket <= 50
+    assert requests - for_bucket <= VERSIONS / 100
