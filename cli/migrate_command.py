@@ -5,6 +5,7 @@ The command opens the source, which is an S3 server or the volume of a stopped M
 
 import os
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
@@ -25,6 +26,7 @@ from cluster.state.input_files import (
 if TYPE_CHECKING:
     from cli.migrate.source import MigrationSource
     from cli.minio.volume_reader.base import Volume
+    from s3.remote import RemoteS3
 
 _READABLE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
@@ -87,6 +89,20 @@ _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
     "restore. TARGET remembers the new one, so never put this into a regular job.",
 )
 @click.option(
+    "--whole-store",
+    "is_whole_store",
+    is_flag=True,
+    help="Back up or restore a storectl store: the buckets of all accounts, and all identities with their secrets. "
+    "This needs --delete, and the root keys of both stores.",
+)
+@click.option(
+    "--skip-connections",
+    "skips_connections",
+    is_flag=True,
+    help="With --whole-store, do not fail for replication, notifications, access logs, tiers and LDAP, which are "
+    "never copied.",
+)
+@click.option(
     "--quick",
     "is_quick",
     is_flag=True,
@@ -129,6 +145,8 @@ def migrate_command(
     version_ids: TextIO | None,
     iam_export: Path | None,
     state: Path | None,
+    is_whole_store: bool,
+    skips_connections: bool,
     as_json: bool,
     **options: Any,
 ) -> None:
@@ -146,6 +164,8 @@ def migrate_command(
     BUCKET, their users, keys, groups, policies and quotas are carried over, too, which needs --state, --endpoint or
     --profile for TARGET.
 
+    With --whole-store, the command backs up a store to a second one. With the sides exchanged, it restores it.
+
     If TARGET has imported MinIO in place, the command refuses to copy identities, and the buckets of that import.
 
     Run the command again to resume it, or to catch up with SOURCE. It ends with a report, and exits with status 1 if
@@ -156,22 +176,35 @@ def migrate_command(
     from cli.migrate.context import Migration  # noqa: PLC0415
     from cli.migrate.imported_target import refuse_merge  # noqa: PLC0415
     from cli.migrate.report import MigrationReport  # noqa: PLC0415
+    from cli.migrate.server import ServerSource  # noqa: PLC0415
     from cli.minio.volume_reader.identities import read_identities  # noqa: PLC0415
     from cli.minio.volume_reader.source import VolumeSource  # noqa: PLC0415
 
     if options["accepts_source"] and not options["deletes"]:
         fail("--accept-source needs --delete", exits.USAGE)
+    if skips_connections and not is_whole_store:
+        fail("--skip-connections needs --whole-store", exits.USAGE)
+    if is_whole_store and not options["deletes"]:
+        fail(
+            "--whole-store needs --delete, because it removes what SOURCE has revoked", exits.USAGE
+        )
+    if is_whole_store and (buckets or iam_export or _names_directories(source)):
+        fail("--whole-store takes two URLs, and neither BUCKET nor --iam-export", exits.USAGE)
     target = _url(target)
     report = MigrationReport(findings, version_ids)
     volume = _open_volume(source) if _names_directories(source) else None
     store: MigrationSource
+    remote = None
     if volume is None:
-        store = _open_server_source(source, target, source_access_key, source_secret_file, trust)
+        remote = _open_source(source, target, source_access_key, source_secret_file, trust)
+        store = ServerSource(remote)
     else:
         store = VolumeSource(volume, source_access_key)
     secret = _secret(secret_file, "--secret-file", "STORECTL_SECRET_KEY")
     server = run.open_server(target, access_key, secret, trust)
-    has_identities = iam_export is not None or (volume is not None and not buckets)
+    has_identities = (
+        is_whole_store or iam_export is not None or (volume is not None and not buckets)
+    )
     refuse_merge(store, server, buckets, has_identities=has_identities)
     minio = None
     if iam_export is not None:
@@ -180,7 +213,11 @@ def migrate_command(
         call_node(state, ListPolicies())  # ends the command if the target cannot be administered
         minio = run.MinioImport(read_identities(volume, report), state)
     migration = Migration(source=store, target=server, report=report, **options)
-    run.run_migration(migration, buckets, minio, as_json=as_json)
+    work = partial(run.migrate_store, migration, buckets, minio)
+    if is_whole_store:
+        assert remote is not None
+        work = partial(run.copy_whole_store, migration, remote, skips_connections=skips_connections)
+    run.run_migration(migration, work, as_json=as_json)
 
 
 def _names_directories(source: str) -> bool:
@@ -201,12 +238,11 @@ def _open_volume(patterns: str) -> Volume:
         fail(str(error), exits.CONFIG)
 
 
-def _open_server_source(
+def _open_source(
     source: str, target_url: str, access_key: str, secret_file: Path | None, trust: Sequence[Path]
-) -> MigrationSource:
+) -> RemoteS3:
     """Ends the command if the source is the target, or if its key is missing."""
     from cli.migrate.run import open_server  # noqa: PLC0415
-    from cli.migrate.server import ServerSource  # noqa: PLC0415
     from s3.proxy import proxy_of_environment  # noqa: PLC0415
 
     url = _url(source)
@@ -221,7 +257,7 @@ def _open_server_source(
     server.session_token = os.environ.get("STORECTL_SOURCE_SESSION_TOKEN", "").strip()
     with exit_on_error():
         server.proxy = proxy_of_environment(url)
-    return ServerSource(server)
+    return server
 
 
 def _url(text: str) -> str:

@@ -21,7 +21,7 @@ import trio
 from cluster.base.timeouts import fail_after_waiting
 from cluster.base.tls_client import describe_failure, trust_authorities
 from s3.errors import S3Error
-from s3.objects.imports import TAKES_IMPORTS
+from s3.objects.imports import ACTS_AS, TAKES_IMPORTS
 from s3.protocol.messages import OWN_USER_AGENT, Headers, RequestHead
 from s3.protocol.unsupported import MINIO_PATHS
 from s3.protocol.xml import Element, document, element, parse_xml  # noqa: TID251 - it parses responses, not requests
@@ -120,6 +120,7 @@ class RemoteS3:
         session_token: That of temporary credentials.
         proxy: It is asked for a tunnel to a server with TLS, and otherwise gets the requests.
         user_agent: With the default, storectl answers as AWS does, even if it has a dialect.
+        owners: For each bucket, the value of the header ACTS_AS in the requests about it.
         is_storectl: Whether a response to HeadBucket has shown that the server is storectl.
     """
 
@@ -132,6 +133,7 @@ class RemoteS3:
     session_token: str = attrs.field(default="", repr=False)
     proxy: HttpProxy | None = None
     user_agent: bytes = OWN_USER_AGENT
+    owners: Mapping[str, str] = _NO_VALUES
     is_storectl: bool = attrs.field(init=False, default=False)
     _idle: list[_Connection] = attrs.field(init=False, factory=list)
 
@@ -233,6 +235,8 @@ class RemoteS3:
         headers += (b"host", url.netloc.encode()), (b"user-agent", self.user_agent)
         if self.session_token:
             headers.append((b"x-amz-security-token", self.session_token.encode()))
+        if owner := self.owners.get(request.bucket):
+            headers.append((ACTS_AS.encode(), owner.encode()))
         path = self._path(request)
         query = "&".join(f"{name}={quote(text, safe='')}" for name, text in request.query.items())
         head = RequestHead(
@@ -265,7 +269,7 @@ class RemoteS3:
     def _path(self, request: RemoteRequest) -> str:
         """Raises RemoteError if a server could take the path for something other than the bucket and the key."""
         path = f"/{request.bucket}/{quote(request.key)}" if request.key else f"/{request.bucket}"
-        if path != "/" and not _BUCKET.fullmatch(request.bucket):
+        if path != "/" and not (request.is_admin_call or _BUCKET.fullmatch(request.bucket)):
             problem = f"{request.bucket!r} is not the name of a bucket"
         elif path.encode().startswith(MINIO_PATHS) and not request.is_admin_call:
             problem = f"{path} is a path of MinIO's API: use another name for the bucket or the key"

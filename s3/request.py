@@ -44,6 +44,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     has_signed_in: bool = False  # with the user's password
     role: str = ""  # of a session that has assumed one; `user` is then "role:NAME:SESSION"
     actor: Identity | None = None  # the caller of another account who acts as this root user
+    is_every_owner: bool = False  # the root key, which counts as the owner of all objects, too
 
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "owner_id", self.owner_id or self.owner)

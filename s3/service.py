@@ -22,6 +22,7 @@ from cluster.base.requesters import Requester, on_behalf_of
 from cluster.objects.model import Bucket
 from s3.answered import RequestTrace
 from s3.authorization.access import RequestAccess
+from s3.authorization.acting import act_as_owner
 from s3.authorization.cached_buckets import CACHED_BUCKET_OPERATIONS, run_on_cached_bucket
 from s3.authorization.facts import RequestFacts
 from s3.authorization.reauthorization import Identify, ReauthorizedBody, identify_again
@@ -34,6 +35,7 @@ from s3.encryption.customer_keys import require_https
 from s3.errors import S3Error
 from s3.http.health import HEALTH_PREFIX, Health, answer_health
 from s3.http.rate_limits import RateLimits
+from s3.objects.imports import ACTS_AS
 from s3.operations import S3_OPERATIONS, S3Operation
 from s3.protocol.error_mapping import subject_of, translate
 from s3.protocol.messages import (
@@ -78,6 +80,7 @@ from s3.signatures.sigv4 import EMPTY_SHA256, UNSIGNED, UNSIGNED_PAYLOAD, Verifi
 from s3.sts import SessionIssuer, TokenService, is_sts_request
 
 _SECONDS_FOR_CORS = 5
+_ACTS_AS = ACTS_AS.encode()
 _DATA_OPERATIONS = frozenset({"PutObject", "UploadPart"})
 # In a dialect, these may be signed for any region, as on MinIO. Clients send them before they know the right one.
 _REGIONLESS_OPERATIONS = frozenset({"ListBuckets", "GetBucketLocation"})
@@ -290,6 +293,8 @@ class S3Service:
         if route.operation == POST_OBJECT:
             return await self._post_object(head, body, trace)
         verified, credential = await self._authenticate(sent, head, body, route)
+        if _ACTS_AS in head.headers:
+            return await self._run_as_owner(head, route, body, verified, credential, trace)
         return await self._run_signed(head, route, body, verified, credential, trace)
 
     async def _answer_delegated(
@@ -340,6 +345,28 @@ class S3Service:
         identity = ANONYMOUS if credential is None else credential.identity
         identify = partial(identify_again, self._credentials, credential)
         return self._run(head, route, body, verified, identity, identify, trace)
+
+    async def _run_as_owner(
+        self,
+        head: RequestHead,
+        route: Route,
+        body: RequestBody,
+        verified: Verified,
+        credential: Credential | None,
+        trace: RequestTrace,
+    ) -> Response:
+        """Runs a request with the header ACTS_AS, which no operation accepts by itself."""
+        trace.identity = None if credential is None else credential.identity
+        value = head.headers.get(_ACTS_AS) or ""
+        owner = act_as_owner(credential, verified, route.operation, value)
+
+        async def identify() -> Identity:
+            await identify_again(self._credentials, credential)
+            return owner
+
+        others = Headers(item for item in head.headers.items if item[0].lower() != _ACTS_AS)
+        head = msgspec.structs.replace(head, headers=others)
+        return await self._run(head, route, body, verified, owner, identify, trace)
 
     async def _run(
         self,

@@ -1,7 +1,7 @@
 """Migrates whole buckets: lists both sides in step, and hands each key to a pool of tasks."""
 
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 import trio
@@ -18,6 +18,7 @@ from cluster.base.supervision import run_together
 from ext.remotes.listing import KeyListing, ListedKey, ListedVersion
 from s3.remote import RemoteError
 
+_Step = Callable[[BucketMigration], Awaitable[None]]
 _Job = tuple[str, Sequence[ListedVersion], Sequence[ListedVersion]]  # key, originals, copies
 _VERSIONS_AHEAD = 2000  # of both sides, so that the tasks have work while the next page is listed
 _OTHER_SOURCE = (
@@ -25,9 +26,9 @@ _OTHER_SOURCE = (
     "source has lost its data, restore it from the target first. Once it has everything that should be kept, run the "
     "command a single time with --delete --accept-source."
 )
-_SURPLUS_BUCKET = (
+SURPLUS_BUCKET = (
     "Only the target has this bucket, and --delete leaves it alone. If it was deleted from the source, delete it from "
-    "the target with its objects. Otherwise, name the buckets to copy."
+    "the target with its objects. Otherwise, restore it, or name the buckets to copy."
 )
 
 
@@ -60,8 +61,13 @@ class _JobQueue:
             await migrate_key(bucket, key, originals, copies)
 
 
-async def migrate_bucket(run: Migration, name: str) -> None:
-    """Migrates a bucket, and reports what fails. Raises RemoteError if a server cannot be reached."""
+async def migrate_bucket(
+    run: Migration, name: str, prepare: _Step = prepare_bucket, finish: _Step = copy_settings
+) -> None:
+    """Migrates a bucket, and reports what fails. Raises RemoteError if a server cannot be reached.
+
+    `prepare` precedes its versions, and `finish` follows them.
+    """
     bucket = BucketMigration(run=run, name=name)
 
     def report(finding: Finding) -> None:
@@ -72,10 +78,10 @@ async def migrate_bucket(run: Migration, name: str) -> None:
         originals = await run.source.listing(name, report)
         first = await originals.next()  # fails for a missing bucket, before anything is created
         if await identify_source(bucket):
-            await prepare_bucket(bucket)
+            await prepare(bucket)
             await save_provenance(bucket)
             await _migrate_keys(bucket, first, originals)
-            await copy_settings(bucket)
+            await finish(bucket)
             await save_provenance(bucket)
         else:
             run.report.add(Finding(is_loss=True, reason=_OTHER_SOURCE, bucket=name))
@@ -102,7 +108,7 @@ async def report_surplus_buckets(run: Migration, originals: Sequence[str]) -> No
         run.report.add(Finding(is_loss=False, reason=reason, subject="the list of buckets"))
         return
     for name in sorted(set(copies).difference(originals)):
-        run.report.add(Finding(is_loss=True, reason=_SURPLUS_BUCKET, bucket=name))
+        run.report.add(Finding(is_loss=True, reason=SURPLUS_BUCKET, bucket=name))
 
 
 async def _migrate_keys(

@@ -1,5 +1,7 @@
 """What all steps of a migration share."""
 
+from collections.abc import Awaitable, Callable
+
 import attrs
 import trio
 
@@ -23,6 +25,7 @@ class Migration:
         is_dry_run: Nothing is changed.
         shares_targets: The target has the notification targets of the source, under the same names.
         is_from_minio: The source is MinIO, where ACLs have no effect and policies have another meaning.
+        lift_quotas: Removes the quotas that apply to a bucket of the target, if the run sets them again at its end.
     """
 
     source: MigrationSource
@@ -36,6 +39,7 @@ class Migration:
     is_dry_run: bool = False
     shares_targets: bool = False
     is_from_minio: bool = False
+    lift_quotas: Callable[[str], Awaitable[None]] | None = None
     transfers: trio.Semaphore = attrs.field(
         init=False,
         default=attrs.Factory(lambda self: trio.Semaphore(self.parallel), takes_self=True),

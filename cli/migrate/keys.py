@@ -59,6 +59,9 @@ async def migrate_key(
         try:
             await _reconcile(bucket, key, originals, copies)
         except RemoteError as error:
+            if error.code == "QuotaExceeded" and run.lift_quotas is not None:
+                await run.lift_quotas(bucket.name)
+                raise RemoteError(error.server, 503, error.code, "it was not lifted") from error
             if error.status not in {404, 412} or error.code == "NoSuchBucket":
                 raise
             raise RemoteError(error.server, 503, error.code, "the key keeps changing") from error

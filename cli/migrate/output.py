@@ -84,6 +84,10 @@ def _summary(counts: MigrationCounts, *, is_dry_run: bool) -> list[str]:
         lines.append(
             f"Changes that {was} made to policies, groups, users and keys: {counts.identity_changes}."
         )
+    if counts.setting_changes:
+        lines.append(
+            f"Changes that {was} made to settings, ACLs and quotas: {counts.setting_changes}."
+        )
     if counts.updated_versions:
         lines.append(
             f"The tags or locks of {plural(counts.updated_versions, 'version')} {was} updated."

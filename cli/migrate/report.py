@@ -56,6 +56,7 @@ class MigrationCounts(msgspec.Struct):
     compared_bytes: int = 0
     examined_keys: int = 0
     identity_changes: int = 0  # to policies, groups, users and keys
+    setting_changes: int = 0  # counted only when a whole store is copied
 
 
 @attrs.define

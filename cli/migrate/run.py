@@ -1,8 +1,9 @@
 """Runs a migration from its first request to its report."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
@@ -20,6 +21,7 @@ from cli.migrate.output import print_report, show_progress
 from cli.migrate.server import ONE_ACCOUNT, ServerSource
 from cli.migrate.settings import report_unlike_minio
 from cli.migrate.source import MigrationSource
+from cli.migrate.store.copy import plan_store_copy
 from cli.output.console import paragraph, print_json
 from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
@@ -47,6 +49,9 @@ class Interruption(NamedTuple):
     has_begun: bool = False  # then it has something to report, and can be resumed
 
 
+type _Work = Callable[[], Awaitable[Interruption | None]]
+
+
 def open_export(path: Path, state: Path | None) -> MinioImport:
     """Reads MinIO's export. Ends the command if it is unusable, or the target cannot be administered."""
     try:
@@ -66,11 +71,9 @@ def open_server(url: str, access_key: str, secret: str, authorities: Sequence[Pa
     return RemoteS3(url, access_key, secret, time.time, tls=tls)  # noqa: TID251 - the real clock enters here
 
 
-def run_migration(
-    run: Migration, buckets: Sequence[str], minio: MinioImport | None, *, as_json: bool
-) -> NoReturn:
-    """Migrates these buckets, or all if none is named. Then prints the report, and ends the command."""
-    interruption = _run_to_end(run, buckets, minio)
+def run_migration(run: Migration, work: _Work, *, as_json: bool) -> NoReturn:
+    """Runs `migrate_store` or `copy_whole_store`. Then prints the report, and ends the command."""
+    interruption = _run_to_end(work)
     if interruption is not None and not interruption.has_begun:
         fail(interruption.message, interruption.status)
     is_complete = run.report.is_complete and interruption is None
@@ -87,13 +90,11 @@ def run_migration(
     raise SystemExit(exits.OK if is_complete else exits.FAILED)
 
 
-def _run_to_end(
-    run: Migration, buckets: Sequence[str], minio: MinioImport | None
-) -> Interruption | None:
-    """Runs `migrate_store`, and takes Ctrl-C for an interruption."""
+def _run_to_end(work: _Work) -> Interruption | None:
+    """Takes Ctrl-C for an interruption."""
     interruption = None
     try:
-        interruption = trio.run(migrate_store, run, buckets, minio)
+        interruption = trio.run(work)
     except* KeyboardInterrupt:
         interruption = Interruption(
             f"the migration was interrupted. {_RESUME}", exits.FAILED, has_begun=True
@@ -122,7 +123,7 @@ async def migrate_store(
             if not buckets and (unlisted := await run.source.unlisted_buckets(names)):
                 run.report.add(unlisted)
         except RemoteError as error:
-            return Interruption(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
+            return Interruption(str(error), _exit_status(error))
         run = attrs.evolve(run, is_from_minio=is_from_minio)
         if is_from_minio:
             report_unlike_minio(run)
@@ -132,25 +133,59 @@ async def migrate_store(
             except OSError as error:
                 problem = describe_silence(minio.state, error)
                 return Interruption(f"{problem}. {_RESUME}", exits.UNREACHABLE, has_begun=True)
-        interruption = None
-        async with trio.open_nursery() as nursery:
-            if shows_progress:
-                nursery.start_soon(show_progress, run, names)
-            try:
-                for name in names:
-                    await migrate_bucket(run, name)
-                if run.deletes and not buckets:
-                    await report_surplus_buckets(run, names)
-            except RemoteError as error:
-                problem = str(error).rstrip(".")
-                status = exits.CONFIG if error.status else exits.UNREACHABLE
-                advice = _RENEW if error.status else _RESUME
-                interruption = Interruption(f"{problem}. {advice}", status, has_begun=True)
-            nursery.cancel_scope.cancel()
+        copy = partial(_migrate_buckets, run, names, are_all=not buckets)
+        interruption = await _watch(run, names, copy, shows_progress=shows_progress)
         # The quotas come last, as a bucket may exceed its own.
         if minio is not None and interruption is None:
             await import_quotas(run, names, minio.state)
     return interruption
+
+
+async def copy_whole_store(
+    run: Migration, source: RemoteS3, *, skips_connections: bool
+) -> Interruption | None:
+    """Backs up or restores a store, and fills the report. `source` is the server of `run.source`."""
+    async with aclosing(run.source), aclosing(run.target):
+        try:
+            copy = await plan_store_copy(run, source, skips_connections=skips_connections)
+        except RemoteError as error:
+            return Interruption(str(error), _exit_status(error))
+        except ConfigError as error:
+            return Interruption(str(error), exits.FAILED)
+        return await _watch(run, copy.names, copy.run, shows_progress=True)
+
+
+async def _migrate_buckets(run: Migration, names: Sequence[str], *, are_all: bool) -> None:
+    for name in names:
+        await migrate_bucket(run, name)
+    if run.deletes and are_all:
+        await report_surplus_buckets(run, names)
+
+
+async def _watch(
+    run: Migration,
+    names: Sequence[str],
+    copy: Callable[[], Awaitable[None]],
+    *,
+    shows_progress: bool,
+) -> Interruption | None:
+    """Shows the progress of copying these buckets, and takes a RemoteError for an interruption."""
+    interruption = None
+    async with trio.open_nursery() as nursery:
+        if shows_progress:
+            nursery.start_soon(show_progress, run, names)
+        try:
+            await copy()
+        except RemoteError as error:
+            problem = str(error).rstrip(".")
+            advice = _RENEW if error.status else _RESUME
+            interruption = Interruption(f"{problem}. {advice}", _exit_status(error), has_begun=True)
+        nursery.cancel_scope.cancel()
+    return interruption
+
+
+def _exit_status(error: RemoteError) -> int:
+    return exits.CONFIG if error.status else exits.UNREACHABLE
 
 
 async def _check_credentials(store: MigrationSource) -> None:

@@ -38,8 +38,8 @@ _ARCHIVED = (
     "the target, and run the command again."
 )
 _OTHER_ACCOUNTS = (
-    "Other accounts of the source have buckets, which this key cannot see. Copy them with a key of each account. To "
-    "copy only the buckets of this account, name them."
+    "Other accounts of the source have buckets, which this key cannot see. Copy them with a key of each account, or "
+    "with the root keys and --whole-store. To copy only the buckets of this account, name them."
 )
 ONE_ACCOUNT = "Only the buckets of this key's account were examined. Other accounts may have more."
 

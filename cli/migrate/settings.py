@@ -119,7 +119,7 @@ async def copy_settings(bucket: BucketMigration) -> None:
     run = bucket.run
     name = bucket.name
     steps = {
-        "versioning": partial(_copy_versioning, run, name),
+        "versioning": partial(copy_versioning, run, name),
         "acl": partial(_check_acl, run, name),
     }
     steps |= {setting: partial(_copy_setting, bucket, setting) for setting in _SETTINGS}
@@ -134,7 +134,8 @@ async def copy_settings(bucket: BucketMigration) -> None:
             _report(run, name, setting, f"This setting was not copied. {error}")
 
 
-async def _copy_versioning(run: Migration, name: str) -> None:
+async def copy_versioning(run: Migration, name: str) -> None:
+    """Suspends the versioning of the target if that of the source is suspended. Raises RemoteError."""
     versioning = await run.source.setting(name, "versioning") or Element("")
     if versioning.get("Status") == "Suspended" and not run.is_dry_run:
         await _set_versioning(run, name, "Suspended")

@@ -26,12 +26,14 @@ from cluster.objects.import_state import read_imported_buckets
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import StateDirectory
 from ext.api import Extension
+from ext.backup.endpoint import answer_backup
+from ext.backup.protocol import BACKUP_PATH
 from ext.identity.authenticator import Authenticator
 from ext.identity.ldap.sessions import LdapSessions
 from ext.identity.oidc.web_identities import WebIdentities
 from ext.identity.roles.sessions import RoleSessions
 from ext.identity.token_service import NodeSessionIssuer
-from ext.site import AdminExecutor, ListenerSite, S3PortSite
+from ext.site import AdminExecutor, ListenerSite, S3PathHandler, S3PortSite
 from s3.delegation import DelegatedS3
 from s3.dialect import S3Dialect
 from s3.errors import S3Error
@@ -233,6 +235,9 @@ def _make_service(
         RoleSessions(core, credentials),
         LdapSessions(core, site.execute),
     )
+    paths: dict[bytes, S3PathHandler] = {BACKUP_PATH: answer_backup}
+    for extension in extensions:
+        paths |= extension.s3_paths
     return S3Service(
         site.context,
         settings=settings,
@@ -243,11 +248,7 @@ def _make_service(
         rng=random.Random(site.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
         emit=site.emit,
         operations=list_s3_operations(extensions),
-        paths={
-            path: partial(answer, site)
-            for extension in extensions
-            for path, answer in extension.s3_paths.items()
-        },
+        paths={path: partial(answer, site) for path, answer in paths.items()},
         services={
             name: partial(answer, site)
             for extension in extensions

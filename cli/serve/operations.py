@@ -12,6 +12,7 @@ from cluster.admin.service import (
 from cluster.admin.table import built_in_operations
 from cluster.base.errors import ConfigError
 from ext.audit.operations import FEED_OPERATIONS
+from ext.backup.operations import BACKUP_OPERATIONS
 from ext.identity.join_tokens import CREATE_JOIN_TOKEN
 from ext.identity.oidc.operations import PROVIDER_OPERATIONS
 from ext.identity.roles.operations import ROLE_OPERATIONS
@@ -55,6 +56,7 @@ def node_operations(
                 CREATE_JOIN_TOKEN,
                 *sharing_operations(find_port, s3_actions),
                 *rewind_operations(lambda: find_port().s3),
+                *BACKUP_OPERATIONS,
                 *FEED_OPERATIONS,
                 *FAULT_OPERATIONS,
                 *extra,

@@ -68,7 +68,7 @@ class AccessKeys:
         check_given_key(pair.access_key, pair.secret_key)
         if expires_ms is not None and expires_ms <= now:
             raise ConfigError("the expiry of a new access key must be in the future")
-        if access_key and await self._is_root(access_key):
+        if access_key and await self.is_root(access_key):
             raise ExistsError(f"key {access_key} is the root access key")
         key = AccessKey(
             key_id=pair.access_key,
@@ -181,7 +181,7 @@ class AccessKeys:
         sealed, version = stored
         return sealed, version.version_ballot
 
-    async def _is_root(self, access_key: str) -> bool:
+    async def is_root(self, access_key: str) -> bool:
         """Returns whether this is the id of the root key pair."""
         sealed, ballot = await self._read_root()
         return ballot is not None and self._editor.vault.unseal(sealed).access_key == access_key

@@ -1,5 +1,6 @@
 """Reads, writes and lists the records of accounts, users, access keys and policies in their system registers."""
 
+import sys
 from collections.abc import Sequence
 
 from cluster.access.records import Record, decode_record, document_name, encode_record
@@ -61,21 +62,26 @@ async def remove_record(registers: RegisterClient, name: bytes, over: Ballot) ->
 
 
 async def list_names(
-    registers: RegisterClient, prefix: bytes, *, below: bytes = b""
+    registers: RegisterClient,
+    prefix: bytes,
+    *,
+    after: bytes = b"",
+    below: bytes = b"",
+    limit: int = sys.maxsize,
 ) -> list[bytes]:
     """Returns the names of the registers that start with `prefix`, in order. Raises QuorumError.
 
-    With `below`, the list ends before that name.
+    The list begins behind the name `after`, ends before the name `below`, and has at most `limit` names.
     """
     low = system_row(prefix)
     high = system_row(below) if below else end_of(low)
     names: list[bytes] = []
-    cursor: RowKey | None = low
-    while cursor is not None:
+    cursor: RowKey | None = max(low, system_row(after + b"\0"))
+    while cursor is not None and len(names) < limit:
         span = Span(start=cursor, stop=high, bucket_epoch=0)
         rows, cursor = await Scanner(registers).scan(span, _PAGE)
         names += [prefix + row.row[len(low) :] for row in rows]
-    return names
+    return names[:limit]
 
 
 async def list_records[R: Record](

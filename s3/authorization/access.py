@@ -301,9 +301,8 @@ class RequestAccess:
             return Decision.ALLOW
         meta = None if attributes is None else decode(attributes)
         protection = self._protection_of(need, meta)
-        is_foreign = (
-            identity.access_key != "" and protection.ownership.owner_id != identity.owner_id
-        )
+        is_owner = protection.ownership.owner_id == identity.owner_id or identity.is_every_owner
+        is_foreign = identity.access_key != "" and not is_owner
         # Most requests of a root user concern its own resources, and no statement exists that could deny them.
         if is_root and not (is_foreign or own.statements or protection.policy):
             return Decision.ALLOW

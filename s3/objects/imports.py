@@ -38,6 +38,8 @@ PROVENANCE_HEADER = "x-amz-storectl-provenance"  # likewise, if PutBucketProvena
 PROVENANCE_QUERY = "storectl-provenance"  # the sub-resource of that operation, with the value
 # In ListBuckets, it asks whether other accounts have buckets. The response has "true" or "false".
 OTHER_ACCOUNTS = "x-storectl-other-accounts"
+# The id of the account as which the root key acts. After a space may follow the creator, for CreateBucket.
+ACTS_AS = "x-amz-storectl-account"
 # "keep" or "drop", in HeadBucket and in CreateBucket (ADR 97). A server that always keeps them ignores it.
 SLASHES_HEADER = "x-storectl-leading-slashes"
 # With "true", it asks ListObjectVersions for the element below. Servers that do not know it ignore it.

@@ -1,9 +1,8 @@
-"""Follows docs/how-to/back-up-objects.md, and compares the restored stores with a model (I39)."""
+"""Follows docs/how-to/copy-one-drive.md, and compares the restored stores with a model (I39)."""
 
 import json
 import os
 import re
-import shlex
 import shutil
 import subprocess
 import sys
@@ -25,13 +24,12 @@ from cluster.node.restored_copy import MISSING_OBJECTS_FILE, OLDER_OBJECTS_FILE
 from tests.support.docs.code_blocks import blocks_of
 from tests.support.drives.file_copy import copy_slowly
 from tests.support.e2e.client import Client, ask, client_of
-from tests.support.e2e.forking import run_forked
 from tests.support.e2e.node import running_node
 from tests.support.metrics.scraping import ADMIN_LISTENER, Scraper
 from tests.support.programs import in_mount_namespace, require
 from tests.support.waiting import block_until, eventually
 
-BACK_UP, PAUSED_BACK_UP, RESTORE, COPY_OUT, COPY_BACK = blocks_of("back-up-objects", "sh")
+BACK_UP, PAUSED_BACK_UP, RESTORE = blocks_of("copy-one-drive", "sh")
 SIZES = (None, 0, 900, 4000, 16_000, 16_000, 70_000)  # None deletes the key
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 NO_GRACE = {"STORECTL_DRIVE_READ_GRACE_SECONDS": "0"}
@@ -180,30 +178,6 @@ def test_the_commands_of_the_guide_back_up_a_running_store(node, tmp_path, tool)
         node.start()
         model.check(node)
         node.wait_logged("RecoveredFromCopy")
-
-
-@LONG
-def test_the_commands_of_the_guide_back_up_a_larger_store(node, tmp_path):
-    def follow(block, store, source, target):
-        line = block.replace("https://store.example.com", store.endpoint).replace(
-            "https://backup.example.com", node.endpoint
-        )
-        keys = {
-            "STORECTL_SOURCE_ACCESS_KEY": source.access_key, "STORECTL_SOURCE_SECRET_KEY": source.secret_key,
-            "STORECTL_ACCESS_KEY": target.access_key, "STORECTL_SECRET_KEY": target.secret_key,
-        }  # fmt: skip
-        done = run_forked(shlex.split(line)[1:], os.environ | keys, 300)
-        assert done.returncode == 0, done.stderr
-
-    with running_node(tmp_path / "old", drives=3) as old:
-        model = Model(old)
-        for _ in range(2):
-            model.write(30)
-            follow(COPY_OUT, old, old, node)
-    model.begin_copy()
-    with running_node(tmp_path / "new", drives=3) as new:
-        follow(COPY_BACK, new, node, new)
-        model.check(new)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,74 @@
+"""Sends the admin operations of a backup to the S3 port of a store."""
+
+import hmac
+import secrets
+from collections.abc import Mapping
+from functools import partial
+from typing import cast
+
+import attrs
+import msgspec
+
+from cluster.admin.api.backup import (
+    BucketOutline,
+    GetStoreDescription,
+    ListBucketOutlines,
+    StoreDescription,
+)
+from cluster.admin.api.base import AdminRequest
+from ext.backup.protocol import BACKUP_ROOT, NONCE_QUERY, PROOF_HEADER, prove_response
+from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
+
+_OF_OTHER_SERVERS = frozenset(
+    {"InvalidBucketName", "NoSuchBucket", "MethodNotAllowed", "NotImplemented"}
+)
+_UNSUPPORTED = "--whole-store needs the S3 port of a store that runs this version of storectl"
+_UNPROVEN = "the response is not from the holder of the root key, or was changed on its way"
+
+
+@attrs.frozen
+class StoreSide:
+    """The source or the target, as it was when the run began. `buckets` is by name."""
+
+    server: RemoteS3
+    description: StoreDescription
+    buckets: Mapping[str, BucketOutline]
+
+    async def call[R](self, request: AdminRequest[R]) -> R:
+        """Executes an operation. Raises RemoteError."""
+        return await _call(self.server, request)
+
+
+async def read_side(server: RemoteS3) -> StoreSide:
+    """Reads the outline of a store. Raises RemoteError, and at once if the store cannot be reached."""
+    try:
+        description = await _call_once(server, GetStoreDescription())
+    except RemoteError as error:
+        if error.code not in _OF_OTHER_SERVERS:
+            raise
+        raise RemoteError(server.url, 400, error.code, _UNSUPPORTED) from error
+    buckets: dict[str, BucketOutline] = {}
+    while page := await _call(server, ListBucketOutlines(next(reversed(buckets), ""))):
+        buckets |= {outline.bucket: outline for outline in page}
+    return StoreSide(server, description, buckets)
+
+
+async def _call[R](server: RemoteS3, request: AdminRequest[R]) -> R:
+    return await with_retries(partial(_call_once, server, request))
+
+
+async def _call_once[R](server: RemoteS3, request: AdminRequest[R]) -> R:
+    nonce = secrets.token_hex(16)  # noqa: TID251 - a command has no Runtime
+    sent = RemoteRequest(
+        "POST",
+        BACKUP_ROOT,
+        type(request).__name__,
+        {NONCE_QUERY: nonce},
+        body=msgspec.json.encode(request),
+        is_admin_call=True,
+    )
+    headers, body = await server.call(sent)
+    proof = prove_response(server.secret_key, nonce, body)
+    if not hmac.compare_digest(proof.encode(), headers.get(PROOF_HEADER, "").encode()):
+        raise RemoteError(server.url, 400, "UnprovenResponse", _UNPROVEN)
+    return cast("R", msgspec.json.decode(body, type=request.response_type()))

@@ -1,0 +1,207 @@
+"""Makes one store equal to another: its identities first, then each bucket as its owner, and the quotas last."""
+
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
+from typing import get_args
+
+import attrs
+from msgspec.structs import replace
+
+from cli.migrate.buckets import SURPLUS_BUCKET, migrate_bucket
+from cli.migrate.context import BucketMigration, Migration
+from cli.migrate.report import Finding
+from cli.migrate.settings import copy_versioning, prepare_bucket
+from cli.migrate.store.access import copy_access
+from cli.migrate.store.client import StoreSide, read_side
+from cli.migrate.store.limits import StoreLimits
+from cli.migrate.store.plan import is_backup, judge_store, plan_settings, without_outdated_defaults
+from cluster.admin.api import backup as api
+from cluster.admin.api.buckets import SetBucketDedup
+from cluster.base.errors import ConfigError
+from ext.backup.settings import list_connections, portable_part
+from s3.buckets.settings import BucketSettings, decode_settings, encode_settings
+from s3.remote import RemoteError, RemoteS3
+
+_OTHER_STORE = (
+    "nothing was changed, because TARGET has data or identities, and is not a copy of SOURCE. Check the order of the "
+    "two. If SOURCE has lost its data, restore it from TARGET first. Once SOURCE has everything that should be kept, "
+    "run the command a single time with --accept-source"
+)
+_OTHER_OWNER = (
+    "The bucket of this name in the target belongs to another account, or to an earlier account of the same name. "
+    "Delete it there, and run the command again."
+)
+_CONNECTION = (
+    "Connections to other systems are not copied, because both stores would then act on them. Keep them in a "
+    "declaration, apply that after a restore, and add --skip-connections to this command."
+)
+_SKIPPED = "Connections to other systems are not copied. Set them up again after a restore."
+_TOKENS = (
+    "Admin tokens work only in the store that has issued them. Create new ones after a restore."
+)
+_LOCKED = "Only the target has Object Lock, which cannot be turned off."
+_PAUSED = "Lifecycle rules are disabled in a backup. A restore enables them again."
+_RESUMED = (
+    "The source is a backup, so the lifecycle rules that it has paused are in force in the target."
+)
+
+
+@attrs.frozen
+class StoreCopy:
+    """One run of a backup or a restore. Make it with `plan_store_copy`."""
+
+    _run: Migration
+    _source: StoreSide
+    _target: StoreSide
+    _limits: StoreLimits
+    _skips_connections: bool
+    _copied: set[str] = attrs.field(factory=set)  # the buckets that were accepted
+
+    @property
+    def names(self) -> list[str]:
+        """The names of the buckets of all accounts."""
+        return list(self._source.buckets)
+
+    async def run(self) -> None:
+        """Copies everything, and reports what fails. Raises RemoteError if a server cannot be reached."""
+        report = self._run.report
+        self._report_connections("", self._source.description.connections)
+        if self._source.description.tokens:
+            report.add(Finding(is_loss=False, reason=_TOKENS, subject="admin tokens"))
+        async with self._reporting("quotas"):
+            await self._limits.remove_surplus_quotas()
+        for kind in get_args(api.IdentityKind):
+            async with self._reporting(f"identities of the kind {kind}"):
+                await self._copy_identities(kind)
+        async with self._reporting("encryption keys"):
+            await self._limits.copy_encryption_keys()
+        run = attrs.evolve(self._run, lift_quotas=self._limits.lift_quotas)
+        for name, original in self._source.buckets.items():
+            if self._target.buckets.get(name, original).owner_id == original.owner_id:
+                await migrate_bucket(run, name, self._prepare_bucket, self._finish_bucket)
+            else:
+                report.add(Finding(is_loss=True, reason=_OTHER_OWNER, bucket=name))
+        async with self._reporting("quotas"):
+            await self._limits.copy_quotas(self._copied)
+        for name in sorted(self._target.buckets.keys() - self._source.buckets.keys()):
+            report.add(Finding(is_loss=True, reason=SURPLUS_BUCKET, bucket=name))
+
+    async def _copy_identities(self, kind: api.IdentityKind) -> None:
+        report = self._run.report
+        changes = await _transfer(self._source, self._target, kind, is_dry_run=self._run.is_dry_run)
+        report.counts.identity_changes += changes.changed
+        for subject, reason in changes.problems:
+            report.add(Finding(is_loss=True, reason=reason, subject=subject))
+
+    async def _prepare_bucket(self, bucket: BucketMigration) -> None:
+        await prepare_bucket(bucket)
+        name = bucket.name
+        self._copied.add(name)
+        copy = self._target.buckets.get(name)
+        dedup = self._source.buckets[name].dedup
+        if dedup != (copy is not None and copy.dedup):
+            await self._limits.change(SetBucketDedup(name, enabled=dedup))
+        if not bucket.is_new:
+            actual = await _read_settings(self._target, name)
+            interim = without_outdated_defaults(actual, await _read_settings(self._source, name))
+            if interim != actual:
+                await self._limits.change(api.ImportBucketSettings(name, encode_settings(interim)))
+
+    async def _finish_bucket(self, bucket: BucketMigration) -> None:
+        """Copies the settings of a bucket whose versions have been copied, and then the ACLs of those."""
+        name = bucket.name
+        outline = self._source.buckets[name]
+        original = await _read_settings(self._source, name)
+        self._report_connections(name, list_connections(original))
+        wanted = plan_settings(original, outline.created_ms)
+        if wanted.lifecycle:
+            reason = _RESUMED if is_backup(outline) else _PAUSED
+            self._run.report.add(Finding(is_loss=False, reason=reason, bucket=name))
+        if bucket.is_new and self._run.is_dry_run:
+            return
+        actual = await _read_settings(self._target, name)
+        if actual.lock.enabled and not wanted.lock.enabled:
+            bucket.report(_LOCKED, "")
+            wanted = replace(wanted, lock=actual.lock)
+        if wanted != portable_part(actual):
+            await self._limits.change(api.ImportBucketSettings(name, encode_settings(wanted)))
+        await copy_access(bucket, self._source, self._target)
+        if not bucket.is_suspended:  # it reports if the target cannot be suspended
+            await copy_versioning(self._run, name)
+
+    def _report_connections(self, bucket: str, subjects: Iterable[str]) -> None:
+        is_loss = not self._skips_connections
+        reason = _CONNECTION if is_loss else _SKIPPED
+        for subject in subjects:
+            finding = Finding(is_loss=is_loss, reason=reason, bucket=bucket, subject=subject)
+            self._run.report.add(finding)
+
+    @asynccontextmanager
+    async def _reporting(self, subject: str) -> AsyncIterator[None]:
+        """Reports a refusal within the block, so that the other steps are still taken."""
+        try:
+            yield
+        except RemoteError as error:
+            if error.is_general:
+                raise
+            reason = f"These are incomplete. {error}"
+            self._run.report.add(Finding(is_loss=True, reason=reason, subject=subject))
+
+
+async def plan_store_copy(
+    run: Migration, source_server: RemoteS3, *, skips_connections: bool
+) -> StoreCopy:
+    """Examines both stores, and makes their clients act as the owner of each bucket. It changes neither store.
+
+    Raises:
+        ConfigError: The target must not be made equal to this source.
+        RemoteError: A store cannot be reached, or refuses the key.
+    """
+    source = await read_side(source_server)
+    target = await read_side(run.target)
+    if source.description.recipient == target.description.recipient:
+        raise ConfigError(
+            "SOURCE and TARGET have the same master key, so they are one store, or one is a copy of the other's "
+            "files. Form a new store as TARGET"
+        )
+    if not (run.accepts_source or await _may_overwrite(source, target)):
+        raise ConfigError(_OTHER_STORE)
+    owners = {name: f"{one.owner_id} {one.creator}".strip() for name, one in source.buckets.items()}
+    source.server.owners = owners
+    target.server.owners = owners
+    return StoreCopy(run, source, target, StoreLimits(run, source, target), skips_connections)
+
+
+async def _may_overwrite(source: StoreSide, target: StoreSide) -> bool:
+    """Without objects, the target must have no identities, or some from an earlier run."""
+    is_copy = judge_store(source.buckets, target.buckets)
+    if is_copy is not None:
+        return is_copy
+    compared = [
+        await _transfer(source, target, kind, is_dry_run=True)
+        for kind in get_args(api.IdentityKind)
+    ]
+    return any(one.shared for one in compared) or not any(one.present for one in compared)
+
+
+async def _transfer(
+    source: StoreSide, target: StoreSide, kind: api.IdentityKind, *, is_dry_run: bool
+) -> api.IdentityChanges:
+    """Passes on all pages of a kind, which this process cannot decrypt, and adds up the results."""
+    total = api.IdentityChanges(present=0, shared=0, changed=0, problems=[])
+    after: str | None = ""
+    while after is not None:
+        page = await source.call(api.ExportIdentities(kind, target.description.recipient, after))
+        changes = await target.call(api.ImportIdentities(page.encrypted, is_dry_run))
+        total = api.IdentityChanges(
+            present=total.present + changes.present,
+            shared=total.shared + changes.shared,
+            changed=total.changed + changes.changed,
+            problems=total.problems + changes.problems,
+        )
+        after = page.after
+    return total
+
+
+async def _read_settings(side: StoreSide, bucket: str) -> BucketSettings:
+    return decode_settings(await side.call(api.GetBucketSettings(bucket)))

@@ -1,0 +1,115 @@
+"""Carries quotas and encryption keys over, in an order in which they do not hinder the copying."""
+
+from typing import Any, NamedTuple
+
+import attrs
+
+from cli.migrate.context import Migration
+from cli.migrate.report import Finding
+from cli.migrate.store.client import StoreSide
+from cluster.admin.api.base import AdminRequest
+from cluster.admin.api.buckets import SetAccountQuota, SetBucketQuota, SetUserQuota
+from cluster.admin.api.iam import (
+    CreateEncryptionKey,
+    DisableEncryptionKey,
+    EnableEncryptionKey,
+    ListEncryptionKeys,
+)
+from cluster.base.ids import principal_name
+from cluster.objects.model import Quota
+
+_AUTOMATIC_KEY = "aws/s3"  # a store creates it at its first use
+_SURPLUS_KEY = (
+    "Only the target has this key, which is disabled. Delete it there once no object needs it."
+)
+
+
+class _Holder(NamedTuple):
+    """What a quota applies to: a bucket, an account, or a user of an account."""
+
+    bucket: str = ""
+    account: str = ""
+    user: str = ""
+
+
+def _quotas_of(side: StoreSide) -> dict[_Holder, Quota]:
+    quotas = {
+        _Holder(account=one.account, user=one.user): Quota(one.bytes, one.objects)
+        for one in side.description.quotas
+    }
+    for name, bucket in side.buckets.items():
+        if quota := Quota(bucket.quota_bytes, bucket.quota_objects):
+            quotas[_Holder(bucket=name)] = quota
+    return quotas
+
+
+@attrs.define
+class StoreLimits:
+    """What can make the target refuse a write. The coroutines raise RemoteError."""
+
+    _run: Migration
+    _source: StoreSide
+    _target: StoreSide
+    _quotas: dict[_Holder, Quota] = attrs.field(init=False)  # those that the target has now
+
+    def __attrs_post_init__(self) -> None:
+        self._quotas = _quotas_of(self._target)
+
+    async def remove_surplus_quotas(self) -> None:
+        """Call it before identities are removed, because a later namesake would inherit their quotas."""
+        for holder in sorted(self._quotas.keys() - _quotas_of(self._source).keys()):
+            if not holder.bucket or holder.bucket in self._source.buckets:
+                await self._set_quota(holder, Quota())
+
+    async def lift_quotas(self, name: str) -> None:
+        """Removes the quotas that apply to a bucket until `copy_quotas`. The source may hold more than they allow."""
+        bucket = self._source.buckets[name]
+        account = principal_name(bucket.owner_id)
+        await self._set_quota(_Holder(bucket=name), Quota())
+        await self._set_quota(_Holder(account=account), Quota())
+        await self._set_quota(_Holder(account=account, user=bucket.creator), Quota())
+
+    async def copy_quotas(self, buckets: set[str]) -> None:
+        """Sets the quotas of all accounts and users, and of these buckets."""
+        for holder, quota in _quotas_of(self._source).items():
+            if not holder.bucket or holder.bucket in buckets:
+                await self._set_quota(holder, quota)
+
+    async def _set_quota(self, holder: _Holder, quota: Quota) -> None:
+        if self._quotas.get(holder, Quota()) == quota:
+            return
+        self._quotas[holder] = quota
+        if holder.bucket:
+            await self.change(SetBucketQuota(holder.bucket, quota.bytes, quota.objects))
+        elif holder.user:
+            await self.change(SetUserQuota(holder.user, quota.bytes, quota.objects))
+        else:
+            await self.change(SetAccountQuota(holder.account, quota.bytes, quota.objects))
+
+    async def copy_encryption_keys(self) -> None:
+        """Gives the target keys of the same names and states, with secrets of its own."""
+        wanted = await _read_encryption_keys(self._source)
+        actual = await _read_encryption_keys(self._target)
+        for name in sorted(wanted.keys() - actual.keys() - {_AUTOMATIC_KEY}):
+            await self.change(CreateEncryptionKey(name))
+            actual[name] = True
+        for name in sorted(actual.keys() - wanted.keys() - {_AUTOMATIC_KEY}):
+            subject = f"encryption key {name}"
+            self._run.report.add(Finding(is_loss=False, reason=_SURPLUS_KEY, subject=subject))
+        for name, is_enabled in actual.items():
+            should_be_enabled = wanted.get(name, name == _AUTOMATIC_KEY)
+            if is_enabled != should_be_enabled:
+                kind = EnableEncryptionKey if should_be_enabled else DisableEncryptionKey
+                await self.change(kind(name))
+
+    async def change(self, request: AdminRequest[Any]) -> None:
+        """Counts a change of a setting, and makes it unless this is a dry run."""
+        self._run.report.counts.setting_changes += 1
+        if not self._run.is_dry_run:
+            await self._target.call(request)
+
+
+async def _read_encryption_keys(side: StoreSide) -> dict[str, bool]:
+    """Returns whether each key is enabled, by its name."""
+    keys = await side.call(ListEncryptionKeys())
+    return {key.encryption_key: not key.disabled for key in keys}

@@ -1,0 +1,87 @@
+"""Decides whether a store may be overwritten, and which settings its buckets get. There is no I/O here."""
+
+import re
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from cli.migrate.provenance import Provenance
+from cluster.admin.api.backup import BucketOutline
+from ext.backup.settings import portable_part
+from s3.buckets.encryption import BucketEncryption
+from s3.buckets.lifecycle import LifecycleRule
+from s3.buckets.settings import BucketSettings
+from s3.objects.lock import LockDefaults
+from s3.ops.provenance import PROVENANCE_SETTING, StoredProvenance
+
+# The field of a Provenance that marks a backup. In hexadecimal, bit n says that lifecycle rule n is paused.
+_BACKUP = "backup"
+
+
+def judge_store(
+    source: Mapping[str, BucketOutline], target: Mapping[str, BucketOutline]
+) -> bool | None:
+    """Returns whether the target is a copy of the source, or None if it has no objects that could show that."""
+    for name in source.keys() & target.keys():
+        # A restored bucket records its backup as its source for ever, but is the original once it has been backed up.
+        is_reversed = is_backup(source[name]) and _is_copy(source[name], of=target[name])
+        if _is_copy(target[name], of=source[name]) and not is_reversed:
+            return True
+    return None if all(bucket.is_empty for bucket in target.values()) else False
+
+
+def _is_copy(bucket: BucketOutline, *, of: BucketOutline) -> bool:
+    recorded = Provenance.parse(bucket.provenance)
+    return recorded is not None and recorded.created_ms == of.created_ms
+
+
+def is_backup(bucket: BucketOutline) -> bool:
+    """Returns whether a bucket was written by a backup, so that copying it is a restore."""
+    return _paused_rules(bucket.provenance) is not None
+
+
+def _paused_rules(provenance: str) -> int | None:
+    bits = (Provenance.parse(provenance) or Provenance()).settings.get(_BACKUP, "")
+    return int(bits, 16) if re.fullmatch("[0-9a-f]+", bits) else None
+
+
+def plan_settings(original: BucketSettings, created_ms: int) -> BucketSettings:
+    """Returns the settings for the copy of a bucket that was created at this time.
+
+    A backup gets its lifecycle rules disabled, because it must lose only what its source has lost. Its provenance notes
+    which of them were enabled, and a restore enables those again.
+    """
+    stored = PROVENANCE_SETTING.within(original)
+    paused = None if stored is None else _paused_rules(stored.text)
+    if paused is not None:
+        rules = [
+            replace(rule, enabled=rule.enabled or bool(paused >> number & 1))
+            for number, rule in enumerate(original.lifecycle)
+        ]
+        provenance = Provenance(created_ms)
+    else:
+        rules = [
+            rule for rule in map(_without_transitions, original.lifecycle) if _has_action(rule)
+        ]
+        paused = sum(rule.enabled << number for number, rule in enumerate(rules))
+        rules = [replace(rule, enabled=False) for rule in rules]
+        provenance = Provenance(created_ms, {_BACKUP: f"{paused:x}"})
+    settings = replace(portable_part(original), lifecycle=tuple(rules))
+    return PROVENANCE_SETTING.set_to(StoredProvenance(provenance.encode()))(settings)
+
+
+def without_outdated_defaults(actual: BucketSettings, wanted: BucketSettings) -> BucketSettings:
+    """Removes a default retention or encryption that the source has changed, as it would apply to new copies."""
+    if actual.lock != wanted.lock:
+        actual = replace(actual, lock=LockDefaults(enabled=actual.lock.enabled))
+    if actual.encryption != wanted.encryption:
+        actual = replace(actual, encryption=BucketEncryption())
+    return actual
+
+
+def _without_transitions(rule: LifecycleRule) -> LifecycleRule:
+    return replace(rule, transitions=(), old_transitions=())
+
+
+def _has_action(rule: LifecycleRule) -> bool:
+    return rule.expires_versions or rule.upload_days is not None

@@ -1,0 +1,1 @@
+"""The part of every node that `storectl migrate --whole-store` talks to (ADR 121)."""

@@ -1,0 +1,175 @@
+"""`storectl migrate --whole-store`: who may run it, what it refuses, and what others can see of it."""
+
+import socket
+import socketserver
+import threading
+from contextlib import closing, contextmanager, suppress
+from types import SimpleNamespace
+from urllib.parse import urlsplit
+
+import pytest
+from botocore.exceptions import ClientError
+
+from cli.client import send_request
+from cluster.admin.api import buckets, iam
+from s3.objects.imports import ACTS_AS
+from tests.e2e.migrate.whole_store import (
+    WHOLE,
+    add_application,
+    changes_of,
+    copy_store,
+    new_store,
+    outcome,
+    policy_text,
+    read_store,
+    signed_by,
+)
+from tests.support.migrate.stores import connect, migrate, migration, run_to_end
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+
+@pytest.fixture
+def stores(tmp_path):
+    with new_store(tmp_path / "store") as store, new_store(tmp_path / "backup") as backup:
+        pair = add_application(store, "app", "sales")
+        with closing(connect(signed_by(store, pair))) as s3:
+            s3.create_bucket(Bucket="data")
+            s3.put_object(Bucket="data", Key="a", Body=b"data")
+            yield SimpleNamespace(store=store, backup=backup, pair=pair, s3=s3)
+
+
+def refusal(source, target, *arguments, **urls):
+    done = run_to_end(migration(source, target, *arguments, **urls))
+    assert done.returncode != 0
+    return " ".join(done.stderr.split())
+
+
+def subjects(report):
+    groups = [group for group in report["findings"] if group["is_loss"]]
+    return [one.get("subject") or one["bucket"] for group in groups for one in group["examples"]]
+
+
+@contextmanager
+def relay(node, change=lambda data: data):
+    """Yields a URL that leads to a node, and all bytes that have passed. `change` alters the responses."""
+    seen = bytearray()
+    address = urlsplit(node.endpoint)
+
+    def pump(source, sink, alter):
+        with suppress(OSError):
+            while data := source.recv(1 << 16):
+                seen.extend(data)
+                sink.sendall(alter(data))
+            sink.shutdown(socket.SHUT_WR)
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            with socket.create_connection((address.hostname, address.port)) as upstream:
+                back = threading.Thread(target=pump, args=(upstream, self.request, change))
+                back.start()
+                pump(self.request, upstream, bytes)
+                back.join()
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_address[1]}", seen
+        finally:
+            server.shutdown()
+
+
+def test_secrets_are_neither_sent_nor_stored_in_the_clear_and_both_sides_log_the_run(stores):
+    store, backup = stores.store, stores.backup
+    send_request(store.state, iam.SetPassword("app", "a long password 123"))
+    with relay(store) as (source_url, read), relay(backup) as (target_url, written):
+        migrate(store, backup, *WHOLE, source_url=source_url, target_url=target_url)
+    assert outcome(backup, stores.pair, "data") == "allowed"
+    stored = b"".join(path.read_bytes() for path in backup.root.rglob("*") if path.is_file())
+    assert stores.pair.access_key.encode() not in read + written
+    for secret in stores.pair.secret_key, store.secret_key, "$argon2":
+        assert secret.encode() not in read + written + stored
+    assert "admin:ExportIdentities" in store.log.read_text()
+    assert "admin:ImportIdentities" in backup.log.read_text()
+    assert changes_of(copy_store(store, backup)) == {}
+    with relay(backup, lambda data: data.replace(b'"tokens": 0', b'"tokens": 1')) as (url, _):
+        assert "was changed on its way" in refusal(store, backup, *WHOLE, target_url=url)
+
+
+def test_only_the_root_keys_are_accepted(stores):
+    store, backup = stores.store, stores.backup
+    admins = []
+    for node in store, backup:
+        send_request(node.state, iam.AddUser("admin", ("consoleAdmin",)))
+        admins.append(signed_by(node, send_request(node.state, iam.CreateAccessKey("admin"))))
+    assert "only the root key" in refusal(admins[0], backup, *WHOLE)
+    assert "only the root key" in refusal(store, admins[1], *WHOLE)
+    assert "needs --delete" in refusal(store, backup, "--whole-store")
+    with closing(connect(admins[0])) as s3:
+        s3.meta.events.register(
+            "before-sign", lambda request, **_: request.headers.add_header(ACTS_AS, "root")
+        )
+        with pytest.raises(ClientError, match="Only the root key"):
+            s3.list_buckets()
+
+
+def test_a_store_that_was_formed_anew_does_not_empty_its_backup(stores, tmp_path):
+    backup = stores.backup
+    assert changes_of(copy_store(stores.store, backup, "--dry-run"))
+    assert send_request(backup.state, iam.ListUsers()) == []
+    copy_store(stores.store, backup)
+    kept = read_store(backup, [stores.pair])
+    assert "nothing was changed" in refusal(backup, stores.store, *WHOLE)
+    with new_store(tmp_path / "new") as new:
+        assert "nothing was changed" in refusal(new, backup, *WHOLE)
+        add_application(new, "app", "sales")  # as its declaration would
+        assert "nothing was changed" in refusal(new, backup, *WHOLE)
+        assert read_store(backup, [stores.pair]) == kept
+
+        copy_store(backup, new, "--accept-source")
+        copy_store(new, backup, "--accept-source")
+        send_request(new.state, iam.RemoveAccessKey(stores.pair.access_key))
+        assert "nothing was changed" in refusal(backup, new, *WHOLE)
+        copy_store(new, backup)
+        assert outcome(backup, stores.pair, "data") == "InvalidAccessKeyId"
+
+
+def test_a_namesake_does_not_get_the_grants_of_a_removed_user(stores):
+    store, backup = stores.store, stores.backup
+    add_application(store, "ann")
+    principal = {"AWS": "arn:aws:iam::root:user/ann"}
+    policy = policy_text(Action="s3:ListBucket", Principal=principal, Resource="arn:aws:s3:::data")
+    stores.s3.put_bucket_policy(Bucket="data", Policy=policy)
+    send_request(store.state, iam.RemoveUser("ann"))
+    namesake = add_application(store, "ann")
+    copy_store(store, backup)
+    assert outcome(backup, namesake, "data") == "AccessDenied"
+
+
+def test_quotas_and_former_defaults_do_not_affect_the_copies(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+    default = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+    s3.put_bucket_encryption(Bucket="data", ServerSideEncryptionConfiguration=default)
+    send_request(store.state, buckets.SetUserQuota("app", objects=1))
+    copy_store(store, backup)
+    s3.delete_bucket_encryption(Bucket="data")
+    send_request(store.state, buckets.SetUserQuota("app"))
+    for key in "bcd":
+        s3.put_object(Bucket="data", Key=key, Body=b"data")
+    send_request(store.state, buckets.SetUserQuota("app", objects=1))
+    copy_store(store, backup)
+    assert read_store(backup, []) == read_store(store, [])
+
+
+def test_what_is_not_copied_is_named(stores):
+    store, backup = stores.store, stores.backup
+    stores.s3.create_bucket(Bucket="logs")
+    logging = {"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": "data/"}}
+    stores.s3.put_bucket_logging(Bucket="data", BucketLoggingStatus=logging)
+    assert subjects(copy_store(store, backup, status=1)) == ["logging"]
+    copy_store(store, backup, "--skip-connections")
+    with closing(connect(signed_by(backup, stores.pair))) as s3:
+        assert "LoggingEnabled" not in s3.get_bucket_logging(Bucket="data")
+    send_request(store.state, iam.CreateAccessKey("app", backup.access_key))
+    report = copy_store(store, backup, "--skip-connections", status=1)
+    assert subjects(report) == [f"key {backup.access_key}"]
