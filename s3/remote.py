@@ -1,7 +1,7 @@
 """A client of any S3 server, which streams bodies and sends keys exactly as they are.
 
-It uses httpcore2 rather than httpx2, which would normalise a key such as "a/../b" and decode compressed objects. It
-keeps its own idle connections, because the library's pool polls all of them for each request.
+It does not use httpx2, which would normalise a key such as "a/../b" and decode compressed objects. It keeps its own
+idle connections, because the pool of httpcore2 polls all of them for each request.
 """
 
 import base64
@@ -26,11 +26,10 @@ from s3.protocol.messages import OWN_USER_AGENT, Headers, RequestHead
 from s3.protocol.unsupported import MINIO_PATHS
 from s3.protocol.xml import Element, document, element, parse_xml  # noqa: TID251 - it parses responses, not requests
 from s3.proxy import HttpProxy
+from s3.remote_connection import EncodedRequest, RemoteConnection
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 
 _CONNECT_SECONDS = 15.0
-_IDLE_SECONDS = 5.0  # less than servers wait before they close a connection
-_TIMEOUTS = {"read": 300.0, "write": 300.0}  # seconds without progress
 _MAX_DOCUMENT_BYTES = 16 << 20
 # It includes the names that AWS allowed until 2018, and has no character with a meaning in a URL.
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
@@ -104,10 +103,6 @@ class _AdminError(msgspec.Struct, rename="pascal"):
     message: str = ""
 
 
-class _Connection(httpcore2.AsyncHTTP11Connection):
-    READ_NUM_BYTES = 1 << 20  # with the default of 64 KiB, a large body takes four times the CPU
-
-
 @attrs.define
 class RemoteS3:
     """An endpoint with its credentials and a pool of connections. Close it with `aclose`.
@@ -135,7 +130,7 @@ class RemoteS3:
     user_agent: bytes = OWN_USER_AGENT
     owners: Mapping[str, str] = _NO_VALUES
     is_storectl: bool = attrs.field(init=False, default=False)
-    _idle: list[_Connection] = attrs.field(init=False, factory=list)
+    _idle: list[RemoteConnection] = attrs.field(init=False, factory=list)
 
     async def aclose(self) -> None:
         """Closes the idle connections."""
@@ -146,27 +141,27 @@ class RemoteS3:
     async def open(self, request: RemoteRequest) -> AsyncIterator[RemoteResponse]:
         """Sends a request once, and provides the response. This and reading its body raise RemoteError."""
         region = self.region
+        encoded = self._encode(request)
         with _network_errors(self.url):
-            connection, response = await self._send(self._encode(request))
-        pieces = response.aiter_stream()
+            connection = await self._connection()
+        body = _Body(self.url, connection)
         try:
+            with _network_errors(self.url):
+                response = await connection.send(encoded)
             headers: dict[str, str] = {}
             for raw_name, raw_value in response.headers:
-                name = raw_name.decode("latin-1").lower()
+                name = raw_name.decode("latin-1")
                 value = raw_value.decode("latin-1")
                 headers[name] = f"{headers[name]},{value}" if name in headers else value
             self.is_storectl |= TAKES_IMPORTS in headers
-            body = _Body(self.url, pieces)
-            if not 200 <= response.status < 300:
-                error = self._error(response.status, await self.read(body))
+            if not 200 <= response.status_code < 300:
+                error = self._error(response.status_code, await self.read(body))
                 error.has_new_region = self.region != region
                 raise error
             yield RemoteResponse(headers, body)
         finally:
-            with trio.CancelScope(shield=True):  # it does not wait for the server
-                await pieces.aclose()
-                await response.aclose()
-            if connection.is_idle():
+            body.connection = None
+            if await connection.finish():
                 self._idle.append(connection)
 
     async def call(self, request: RemoteRequest) -> tuple[Mapping[str, str], bytes]:
@@ -197,23 +192,19 @@ class RemoteS3:
             raise RemoteError(self.url, 200, "MalformedXML", "this is not a response of S3")
         return parsed
 
-    async def _send(self, request: httpcore2.Request) -> tuple[_Connection, httpcore2.Response]:
-        while True:
-            connection = await self._connection(request.url.origin)
-            # The server has closed an idle connection, and nothing was sent on it.
-            with suppress(httpcore2.ConnectionNotAvailable):
-                return connection, await connection.handle_async_request(request)
-
-    async def _connection(self, origin: httpcore2.Origin) -> _Connection:
-        """Returns an idle connection, or else a new one. It closes itself if a request fails."""
+    async def _connection(self) -> RemoteConnection:
+        """Returns an idle connection, or else a new one."""
         while self._idle:
             connection = self._idle.pop()
-            if not connection.has_expired():
+            if connection.is_reusable():
                 return connection
             await connection.aclose()
-        return _Connection(origin, await self._connect(origin), keepalive_expiry=_IDLE_SECONDS)
+        return RemoteConnection(await self._connect())
 
-    async def _connect(self, origin: httpcore2.Origin) -> httpcore2.AsyncNetworkStream:
+    async def _connect(self) -> httpcore2.AsyncNetworkStream:
+        url = urlsplit(self.url)
+        address = httpcore2.URL(scheme=url.scheme, host=url.hostname or "", port=url.port)
+        origin = address.origin
         hop = origin if self.proxy is None else self.proxy.origin
         try:
             async with fail_after_waiting(_CONNECT_SECONDS):
@@ -226,7 +217,7 @@ class RemoteS3:
             stream = await stream.start_tls(self.tls, origin.host.decode(), _CONNECT_SECONDS)
         return stream
 
-    def _encode(self, request: RemoteRequest) -> httpcore2.Request:
+    def _encode(self, request: RemoteRequest) -> EncodedRequest:
         url = urlsplit(self.url)
         headers = request.encode_headers()
         payload = UNSIGNED_PAYLOAD
@@ -258,13 +249,7 @@ class RemoteS3:
         if self.proxy is not None and url.scheme == "http":
             target = f"http://{url.netloc}{target}"
             headers += self.proxy.headers
-        return httpcore2.Request(
-            request.method,
-            httpcore2.URL(scheme=url.scheme, host=url.hostname or "", port=url.port, target=target),
-            headers=headers,
-            content=request.body,
-            extensions={"timeout": _TIMEOUTS},
-        )
+        return EncodedRequest(request.method, target, headers, request.body)
 
     def _path(self, request: RemoteRequest) -> str:
         """Raises RemoteError if a server could take the path for something other than the bucket and the key."""
@@ -429,7 +414,7 @@ def _network_errors(server: str) -> Iterator[None]:
         raise RemoteError(server, 0, type(error).__name__, describe_failure(error)) from error
 
 
-@attrs.frozen
+@attrs.define
 class _Body:
     """The pieces of a response body.
 
@@ -437,11 +422,15 @@ class _Body:
     """
 
     _server: str
-    _pieces: AsyncIterator[bytes]
+    connection: RemoteConnection | None  # None once it may carry another response
 
     def __aiter__(self) -> _Body:
         return self
 
     async def __anext__(self) -> bytes:
+        assert self.connection is not None
         with _network_errors(self._server):
-            return await anext(self._pieces)
+            piece = await self.connection.receive()
+        if not piece:
+            raise StopAsyncIteration
+        return piece

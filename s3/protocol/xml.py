@@ -107,7 +107,7 @@ def parse_xml(data: bytes, root: str | None) -> Element:
         if len(stack) >= MAX_DEPTH or max(element_count, attribute_count) > MAX_ELEMENTS:
             raise S3Error("MalformedXML")
         # <Filter Prefix="logs/"/> must not be read as an empty filter. Only a grantee has a type.
-        if any(
+        if attributes and any(
             attribute not in {"xmlns", "type"} and ":" not in attribute for attribute in attributes
         ):
             raise S3Error("MalformedXML")

@@ -10,6 +10,7 @@ from cluster.admin.api.base import API_PREFIX
 from cluster.base.private_socket import finding_address
 from cluster.state.directory import SOCKET
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
+from s3.remote_connection import EncodedRequest
 
 
 class SocketS3(RemoteS3):
@@ -23,20 +24,16 @@ class SocketS3(RemoteS3):
         super().__init__("this node", "", "", time.time)  # noqa: TID251 - the real clock enters here
         self._socket = directory / SOCKET
 
-    async def _connect(self, origin: httpcore2.Origin) -> httpcore2.AsyncNetworkStream:
+    async def _connect(self) -> httpcore2.AsyncNetworkStream:
         with finding_address(self._socket) as address:
             return await httpcore2.TrioBackend().connect_unix_socket(address)
 
-    def _encode(self, request: RemoteRequest) -> httpcore2.Request:
+    def _encode(self, request: RemoteRequest) -> EncodedRequest:
         address = {"bucket": request.bucket, "key": request.key}
         query = {name: value for name, value in address.items() if value} | dict(request.query)
         target = f"{API_PREFIX}/s3?{urlencode(query, quote_via=quote)}"
-        return httpcore2.Request(
-            request.method,
-            httpcore2.URL(scheme="http", host="localhost", target=target),
-            headers=[*request.encode_headers(), (b"host", b"localhost")],
-            content=request.body,
-        )
+        headers = [*request.encode_headers(), (b"host", b"localhost")]
+        return EncodedRequest(request.method, target, headers, request.body)
 
     def _error(self, status: int, body: bytes) -> RemoteError:
         error = super()._error(status, body)
