@@ -3,8 +3,8 @@
     python -m tests.bench.backup growth 10000 100000
     python -m tests.bench.backup mirror PATH_OF_MC [ROUNDS [OBJECTS]]
 
-`growth` runs a first and a repeated `storectl migrate` for each number of versions, with two versions of 100 bytes in
-each key. `mirror` lets it and `mc mirror` take turns in copying objects of 4 KiB. Each node has one drive.
+`growth` runs a first and a repeated backup for each number of versions, with two versions of 100 bytes in each key.
+`mirror` lets a first backup and `mc mirror` take turns in copying objects of 4 KiB. Each node has one drive.
 """
 
 import json
@@ -59,6 +59,10 @@ def measure(command, *nodes):
     return {"cpu_seconds": rounded, "command_peak_mib": peak_mib, "requests": int(requests)}
 
 
+def backup(source, target):
+    return migration(source, target, "--whole-store", "--delete")
+
+
 def growth(*sizes):
     for versions in map(int, sizes):
         with new_node() as source, new_node() as target:
@@ -66,25 +70,25 @@ def growth(*sizes):
             for body in bytes(100), b"x" * 100:
                 send_all(source, "PUT", range(versions // 2), body)
             for run in "first", "repeated":
-                figures = measure(migration(source, target, "files", "--delete"), source, target)
+                figures = measure(backup(source, target), source, target)
                 print(json.dumps({"versions": versions, "run": run} | figures), flush=True)
 
 
-def mirror(mc, rounds=3, objects=3000):
-    def mc_mirror(source, target, bucket):
-        assert target.storectl("bucket", "create", bucket).returncode == 0
+def mirror(mc, rounds=3, objects=10_000):
+    def mc_mirror(source, target):
+        assert target.storectl("bucket", "create", "files").returncode == 0
         environment = {"HOME": str(target.root), "PATH": os.environ["PATH"], "MC_UPDATE": "off"}
         for name, node in ("old", source), ("new", target):
             keys = f"//{node.access_key}:{node.secret_key}@"
             environment[f"MC_HOST_{name}"] = node.endpoint.replace("//", keys)
-        return {"args": [mc, "mirror", "-q", f"old/{bucket}", f"new/{bucket}"], "env": environment}
+        return {"args": [mc, "mirror", "-q", "old/files", "new/files"], "env": environment}
 
     with new_node() as source:
         assert source.storectl("bucket", "create", "files").returncode == 0
         send_all(source, "PUT", range(int(objects)), os.urandom(4096))
-        for tool in [migration, mc_mirror] * int(rounds):
+        for tool in [backup, mc_mirror] * int(rounds):
             with new_node() as target:
-                figures = measure(tool(source, target, "files"), source, target)
+                figures = measure(tool(source, target), source, target)
             print(json.dumps({"tool": tool.__name__} | figures), flush=True)
 
 

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.e2e.migrate.whole_store import WHOLE, add_application, signed_by
 from tests.support.e2e.node import running_node
 from tests.support.metrics.scraping import Scraper, create_token
 from tests.support.migrate.stores import LATER, connect, fill, migrate, snapshot
@@ -108,3 +109,16 @@ def test_a_hundred_unchanged_versions_cost_less_than_a_request(stores, name, key
     assert (report["findings"], report["counts"]["present_versions"]) == ([], VERSIONS + 1)
     assert for_bucket <= 50
     assert requests - for_bucket <= VERSIONS / 100
+
+
+@pytest.mark.long
+def test_a_backup_of_the_whole_store_reads_no_unchanged_version_of_any_account(stores):
+    source, _ = stores.nodes
+    with closing(connect(signed_by(source, add_application(source, "ann", "sales")))) as sales:
+        sales.create_bucket(Bucket="sales")
+        sales.put_object(Bucket="sales", Key="k", Tagging="a=b")
+        migrate(*stores.nodes, *WHOLE, "--accept-source")
+        assert counted_run(stores, *WHOLE, operation="HeadObject")[1] == 0
+        sales.delete_object_tagging(Bucket="sales", Key="k")
+    report, heads = counted_run(stores, *WHOLE, operation="HeadObject")
+    assert (report["is_complete"], report["counts"]["updated_versions"], heads) == (True, 1, 2)
