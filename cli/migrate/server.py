@@ -13,7 +13,7 @@ from cli.migrate.plan import portable_id
 from cli.migrate.provenance import BucketBirth
 from cli.migrate.report import Finding
 from cli.migrate.source import MigrationSource, OriginalVersion, SourceListing
-from ext.minio.capacity import MinioQuota
+from ext.minio.values import MinioQuota
 from ext.remotes.attributes import (
     VersionAttributes,
     date_ms,

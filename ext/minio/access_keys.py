@@ -14,12 +14,10 @@ from cluster.admin.api import iam
 from cluster.admin.api.base import AdminError
 from cluster.base.ids import LDAP_USER
 from ext.minio.calls import (
-    MinioBody,
     MinioCall,
     MinioError,
     MinioOperation,
     Missing,
-    minio_expiry_ms,
     minio_time,
 )
 from ext.minio.key_labels import labels_of, read_user_tags, update_labels
@@ -27,8 +25,8 @@ from ext.minio.names import MinioUserNames, user_name_for
 from ext.minio.policies import accept_policy, show_policy
 from ext.minio.translation import inherits_policy
 from ext.minio.users import NO_SUCH_USER, ensure_exists, is_main_key, minio_user_names
+from ext.minio.values import ROOT_USER_POLICY, MinioBody, minio_expiry_ms
 
-ROOT_USER_POLICY = "consoleAdmin"
 _NOT_FOUND = Missing("XMinioInvalidIAMCredentials", "The specified service account is not found")
 _NO_SUCH_KEY = Missing(
     _NOT_FOUND.code, f"{_NOT_FOUND.message} (Specified service account does not exist)"

@@ -8,8 +8,8 @@ import attrs
 import msgspec
 
 from cluster.admin.api.base import AdminError, AdminRequest
-from cluster.admin.api.iam import LAST_EXPIRY_MS
 from cluster.admin.encoding import decode_admin_request
+from ext.minio.values import MinioBody
 from ext.site import S3PortSite, WebCaller
 
 # Fields that restrict nothing. The Java SDK sends the last two with a new user, and MinIO ignores them.
@@ -33,10 +33,6 @@ class Missing(NamedTuple):
     def error(self) -> MinioError:
         """Returns the exception."""
         return MinioError(404, self.code, self.message)
-
-
-class MinioBody(msgspec.Struct, frozen=True, rename="camel"):
-    """Base class of the JSON bodies of requests."""
 
 
 @attrs.frozen
@@ -125,11 +121,3 @@ class MinioOperation:
 def minio_time(time_ms: int | None) -> datetime:
     """Returns a time for a response. MinIO gives the beginning of 1970 for "never"."""
     return datetime.fromtimestamp((time_ms or 0) / 1000, UTC)
-
-
-def minio_expiry_ms(expiration: datetime | None) -> int | None:
-    """Returns the expiry of a service account, or None if it has none. A time without a zone is in UTC."""
-    if expiration is None or expiration.year == 1:  # the zero value of Go
-        return None
-    seconds = expiration.replace(tzinfo=expiration.tzinfo or UTC).timestamp()
-    return min(max(round(seconds * 1000), 1), LAST_EXPIRY_MS) if seconds else None

@@ -1,28 +1,16 @@
 """Handles `mc admin info`, `mc quota`, and the usage in `mc stat`."""
 
 from contextlib import suppress
-from typing import Annotated, Literal
-
-import msgspec
 
 from cluster.admin.api import buckets
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.drives import DriveInfo
 from cluster.admin.api.nodes import NodeInfo
 from cluster.admin.api.status import ClusterStatus, GetClusterStatus
-from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
+from ext.minio.calls import MinioCall, MinioError, MinioOperation
 from ext.minio.events import MINIO_TARGET_KINDS, minio_arn
+from ext.minio.values import MinioQuota
 from ext.notifications.api import ListTargets
-
-_Size = Annotated[int, msgspec.Meta(ge=0, lt=10**18)]
-
-
-class MinioQuota(MinioBody, frozen=True):
-    """The quota of a bucket. Older clients give its bytes as `quota`, and newer ones as `size`."""
-
-    quota: _Size = 0
-    size: _Size = 0
-    quotatype: Literal["", "hard"] = ""
 
 
 async def _get_info(call: MinioCall) -> object:

@@ -8,12 +8,13 @@ from typing import Any
 from cluster.access.records import is_name
 from cluster.admin.api import groups, iam
 from cluster.admin.api.base import AdminError, Name
-from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation, Missing
+from ext.minio.calls import MinioCall, MinioError, MinioOperation, Missing
 from ext.minio.conditions import with_minio_operators
 from ext.minio.names import migrated_policy_name, user_name_for
 from ext.minio.originals import encode_with_original, find_original, without_original
 from ext.minio.translation import is_shared_policy, translate_policy
 from ext.minio.users import find_group, find_user, minio_user_names
+from ext.minio.values import MinioBody
 from s3.policies.conditions import PolicyError
 from s3.policies.language import BUILT_IN, allow_everywhere
 

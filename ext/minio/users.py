@@ -7,9 +7,10 @@ from typing import Literal
 from cluster.access.records import check_given_key
 from cluster.admin.api import groups, iam, inline_policies
 from cluster.admin.api.base import AdminError, Name
-from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation, Missing
+from ext.minio.calls import MinioCall, MinioError, MinioOperation, Missing
 from ext.minio.names import MinioUserNames, user_name_for
 from ext.minio.translation import DENY_EVERYTHING
+from ext.minio.values import MinioBody
 
 NO_SUCH_USER = Missing(
     "XMinioAdminNoSuchUser", "The specified user does not exist. (Specified user does not exist)"

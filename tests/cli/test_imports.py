@@ -33,3 +33,8 @@ def test_a_node_loads_no_command_line():
     loaded = modules_with("cli.serve.start")
     assert "cluster.node.running" in loaded
     assert not loaded & {"click", "cli.output.console", "rich", "starlette", "hypercorn"}
+
+
+def test_a_migration_loads_no_node():
+    loaded = modules_with("cli.migrate.run, cli.minio.volume_reader.source")
+    assert "cluster.node.running" not in loaded

@@ -35,10 +35,9 @@ from cluster.access.records import (
 )
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
-from ext.minio.access_keys import ROOT_USER_POLICY
-from ext.minio.calls import minio_expiry_ms
 from ext.minio.names import migrated_policy_name, user_name_for
 from ext.minio.translation import DENY_EVERYTHING, inherits_policy, translate_policy
+from ext.minio.values import ROOT_USER_POLICY, minio_expiry_ms
 from s3.policies.conditions import PolicyError
 from s3.policies.language import ARN, BUILT_IN
 

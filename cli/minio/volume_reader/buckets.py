@@ -9,7 +9,7 @@ from cli.migrate.report import Finding
 from cli.minio.volume_reader.base import Volume, VolumeKey
 from cli.minio.volume_reader.files import KeyRange
 from cli.minio.volume_reader.gaps import GAP_FORMAT, GAP_METADATA, GapError, as_gap
-from ext.minio.capacity import MinioQuota
+from ext.minio.values import MinioQuota
 from s3.errors import S3Error
 from s3.protocol.xml import Element, parse_xml  # noqa: TID251 - the target checks the documents
 

@@ -4,15 +4,19 @@ A bucket gets it when it is created. One from version 1.2, or from a time withou
 request for such a key has any effect. After that, only an administrator can change it.
 """
 
+from typing import TYPE_CHECKING
+
 import msgspec
 
 from cluster.admin.api.buckets import SetBucketSlashes
-from cluster.admin.service import AdminContext
 from cluster.base.errors import ConfigError, StorageFullError, UnavailableError
 from cluster.objects.model import Bucket, Objects, VersionPosition
 from s3.buckets.extension_settings import ExtensionSetting
 from s3.buckets.settings import BucketSettings, change_settings
 from s3.dialect import S3Dialect
+
+if TYPE_CHECKING:  # commands load this module, and need no code of a node
+    from cluster.admin.service import AdminContext
 
 
 class LeadingSlashes(msgspec.Struct, frozen=True, array_like=True):

@@ -13,12 +13,12 @@ from cli.migrate.minio.identities import convert_export
 from cli.migrate.minio.ldap import FoundEntries
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
-from ext.minio.calls import minio_expiry_ms
 from ext.minio.conditions import with_minio_operators
 from ext.minio.encryption import decrypt_message, encrypt_message
 from ext.minio.names import user_name_for
 from ext.minio.policies import accept_policy
 from ext.minio.translation import inherits_policy, translate_policy
+from ext.minio.values import minio_expiry_ms
 from s3.policies.conditions import PolicyError
 from s3.policies.decision import Decision, Question, evaluate
 from s3.policies.language import ARN, Statements, grants_of
