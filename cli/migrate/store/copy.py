@@ -14,7 +14,13 @@ from cli.migrate.settings import copy_versioning, prepare_bucket
 from cli.migrate.store.access import copy_access
 from cli.migrate.store.client import StoreSide, read_side
 from cli.migrate.store.limits import StoreLimits
-from cli.migrate.store.plan import is_backup, judge_store, plan_settings, without_outdated_defaults
+from cli.migrate.store.plan import (
+    is_backup,
+    judge_store,
+    plan_provenance,
+    plan_settings,
+    without_outdated_defaults,
+)
 from cluster.admin.api import backup as api
 from cluster.admin.api.buckets import SetBucketDedup
 from cluster.base.errors import ConfigError
@@ -101,6 +107,8 @@ class StoreCopy:
         dedup = self._source.buckets[name].dedup
         if dedup != (copy is not None and copy.dedup):
             await self._limits.change(SetBucketDedup(name, enabled=dedup))
+        if bucket.stored_provenance is None:
+            bucket.provenance = plan_provenance(self._source.buckets[name])
         if not bucket.is_new:
             actual = await _read_settings(self._target, name)
             interim = without_outdated_defaults(actual, await _read_settings(self._source, name))

@@ -45,6 +45,11 @@ def _paused_rules(provenance: str) -> int | None:
     return int(bits, 16) if re.fullmatch("[0-9a-f]+", bits) else None
 
 
+def plan_provenance(original: BucketOutline) -> Provenance:
+    """Returns the provenance of a new copy, which is a backup even if its settings never arrive."""
+    return Provenance(original.created_ms, {} if is_backup(original) else {_BACKUP: "0"})
+
+
 def plan_settings(original: BucketSettings, created_ms: int) -> BucketSettings:
     """Returns the settings for the copy of a bucket that was created at this time.
 

@@ -11,7 +11,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from cli.client import send_request
-from cluster.admin.api import buckets, iam
+from cluster.admin.api import buckets, iam, providers
+from cluster.admin.api.backup import ListVersionAccess
 from s3.objects.imports import ACTS_AS
 from tests.e2e.migrate.whole_store import (
     WHOLE,
@@ -24,7 +25,12 @@ from tests.e2e.migrate.whole_store import (
     read_store,
     signed_by,
 )
+from tests.support.e2e.callers import signed_in
+from tests.support.e2e.client import client_of
+from tests.support.e2e.node import running_node
+from tests.support.identity.provider import running_provider
 from tests.support.migrate.stores import connect, migrate, migration, run_to_end
+from tests.support.upgrade.release import LAST_RELEASE, check_out_release
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -173,3 +179,45 @@ def test_what_is_not_copied_is_named(stores):
     send_request(store.state, iam.CreateAccessKey("app", backup.access_key))
     report = copy_store(store, backup, "--skip-connections", status=1)
     assert subjects(report) == [f"key {backup.access_key}"]
+
+
+def test_passwords_and_providers_reach_a_store_with_gateways(stores, tmp_path):
+    store = stores.store
+    password = "a long password 123"
+    send_request(store.state, iam.SetPassword("app", password))
+    with running_provider(tmp_path) as provider:
+        settings = providers.ProviderSettings(
+            provider.issuer, policy_claim="policy", client_id="console"
+        )
+        send_request(store.state, providers.SetProvider("sso", settings, "a client secret"))
+    arguments = ("--admin-listen=127.0.0.1:0", "--workers=3")
+    with running_node(tmp_path / "large", drives=3, arguments=arguments) as target:
+        copy_store(store, target)
+        assert changes_of(copy_store(store, target)) == {}
+        assert read_store(target, [stores.pair]) == read_store(store, [stores.pair])
+        signed_in(target, user="app", password=password).close()
+
+
+def test_acls_are_compared_across_pages(stores):
+    store, backup = stores.store, stores.backup
+    with closing(connect(store)) as s3, client_of(store) as client:
+        s3.create_bucket(Bucket="many", ObjectLockEnabledForBucket=True)
+        s3.put_object(Bucket="many", Key="b", Body=b"", ACL="public-read")
+        for _ in range(1005):
+            assert client.ask("PUT", "/many/b", b"")[0] == 200
+        for key in "ac":
+            s3.put_object(Bucket="many", Key=key, Body=b"", ACL="public-read")
+        copy_store(store, backup)
+        s3.put_object_acl(Bucket="many", Key="c", ACL="private")
+        assert changes_of(copy_store(store, backup)) == {"setting_changes": 1}
+    first = send_request(backup.state, ListVersionAccess("many"))
+    assert (list(first.keys), first.after) == (["a", "b"], "b")
+    assert send_request(backup.state, ListVersionAccess("many", "b")).keys == {}
+
+
+def test_a_store_of_the_last_release_is_refused(stores, tmp_path):
+    (tmp_path / "release").mkdir()
+    release = check_out_release(tmp_path / "release", LAST_RELEASE)
+    with running_node(tmp_path / "old", drives=1, source=release) as old:
+        assert "this version of storectl" in refusal(old, stores.backup, *WHOLE)
+        assert "this version of storectl" in refusal(stores.store, old, *WHOLE)
