@@ -23,6 +23,10 @@ _SURPLUS = (
     "Only the target has this version. It was deleted from the source after an earlier run, or written to the "
     "target. --delete removes such versions."
 )
+_UNDELETABLE = (
+    "The source no longer has this version, but the target refuses to delete it. Lift its legal hold or wait for the "
+    "end of its retention, or check the policy of the bucket."
+)
 _UNLISTED = (
     "MinIO serves this key but does not list it, because an object has the name of one of its directories. Its copy "
     "stays, but may be outdated, and other keys in that directory may be missing. Delete all versions of that object "
@@ -102,8 +106,9 @@ async def _reconcile(
         unreadable = await _find_unreadable(bucket, key, [*plan.overtaken, *plan.missing])
     # What only the target has may be the copy that the user has made of an unreadable version.
     keeps_surplus = bool(unreadable) or bucket.has_gaps
+    refused: set[ListedVersion] = set()
     if run.deletes and plan.surplus and not keeps_surplus:
-        copies = await _delete_surplus(bucket, key, copies)
+        copies, refused = await _delete_surplus(bucket, key, copies)
         plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
     for original, copy in plan.present:
         if not (run.is_quick or original.is_marker or copy.has_attributes_of(original)):
@@ -117,7 +122,9 @@ async def _reconcile(
     if keeps_surplus:
         return
     for copy in plan.surplus:
-        if copy is not replaced:
+        if copy in refused:
+            bucket.report(_UNDELETABLE, key, copy)
+        elif copy is not replaced:
             bucket.report(_SURPLUS, key, copy, is_loss=False)
 
 
@@ -281,15 +288,22 @@ async def _record(bucket: BucketMigration, key: str, original: ListedVersion, ne
 
 async def _delete_surplus(
     bucket: BucketMigration, key: str, copies: Sequence[ListedVersion]
-) -> list[ListedVersion]:
-    """Deletes the copies that have no original, and returns the others."""
+) -> tuple[list[ListedVersion], set[ListedVersion]]:
+    """Deletes the copies that have no original. Returns the others, and those among them that the target protects."""
     run = bucket.run
     # The listing of the bucket may be hours old, or may have been out of order.
     originals = await run.source.versions(bucket.name, key)
     deleted = set()
+    refused = set()
     for copy in plan_key(originals, copies, is_versioned=bucket.is_versioned).surplus:
-        if not run.is_dry_run:
-            await run.target.call(RemoteRequest("DELETE", bucket.name, key, copy.query))
-        deleted.add(copy)
-        run.report.counts.deleted_versions += 1
-    return [copy for copy in copies if copy not in deleted]
+        try:
+            if not run.is_dry_run:
+                await run.target.call(RemoteRequest("DELETE", bucket.name, key, copy.query))
+        except RemoteError as error:
+            if error.code != "AccessDenied":
+                raise
+            refused.add(copy)  # the newer versions must still be copied
+        else:
+            deleted.add(copy)
+            run.report.counts.deleted_versions += 1
+    return [copy for copy in copies if copy not in deleted], refused

@@ -60,26 +60,47 @@ def _match_in_order(
 ) -> tuple[dict[int, ListedVersion], list[ListedVersion]]:
     """Returns the copies by the position of their original, and the target's other versions.
 
-    A version counts as a copy only if its original is newer than that of the copy before it.
+    A version counts as a copy only if its original is newer than that of the copy before it. One that has kept the id
+    of an original is the copy of no other, even of one with the same data and second.
     """
+    namesakes = _find_namesakes(source, target)
+    taken = set(namesakes.values())
+    upcoming = deque(sorted(taken))
     positions = defaultdict[tuple[_Shape, str | None], deque[int]](deque)
     for position, version in enumerate(source):
         etag = version.etag if version.keeps_etag else None
-        positions[_shape_of(version), etag].append(position)
+        if position not in taken:
+            positions[_shape_of(version), etag].append(position)
     copies: dict[int, ListedVersion] = {}
     surplus = []
     last_position = -1
     for copy in target:
         shape = _shape_of(copy)
         candidates = positions[shape, copy.etag] or positions[shape, None]
-        while candidates and candidates[0] <= last_position:
-            candidates.popleft()
-        if candidates:
+        if copy in namesakes:
+            candidates = deque([namesakes[copy]])
+        for queue in (candidates, upcoming):
+            while queue and queue[0] <= last_position:
+                queue.popleft()
+        if candidates and not (upcoming and upcoming[0] < candidates[0]):
             last_position = candidates.popleft()
             copies[last_position] = copy
         else:
             surplus.append(copy)
     return copies, surplus
+
+
+def _find_namesakes(
+    source: Sequence[ListedVersion], target: Sequence[ListedVersion]
+) -> dict[ListedVersion, int]:
+    """Returns the copies that have the id of an original, each with its position. Any version can be the null one."""
+    positions = {
+        (version.version_id, _shape_of(version)): position
+        for position, version in enumerate(source)
+        if version.version_id not in {NULL, ""}
+    }
+    found = ((copy, positions.get((copy.version_id, _shape_of(copy)))) for copy in target)
+    return {copy: position for copy, position in found if position is not None}
 
 
 def _shape_of(version: ListedVersion) -> _Shape:

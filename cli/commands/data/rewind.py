@@ -68,11 +68,24 @@ class _Tally:
     "machine, unless it ends with Z or an offset such as +01:00.",
 )
 @click.option("--prefix", default="", help="Rewind only the keys that begin with this.")
+@click.option(
+    "--planned",
+    type=click.IntRange(0, (1 << 48) - 1),
+    metavar="MARK",
+    help="Spare the keys that clients have written since an interrupted run, which has printed this mark.",
+)
 @click.option("--dry-run", is_flag=True, help="List all that would change, and change nothing.")
 @YES
 @STATE
 def bucket_rewind(
-    *, name: str, to: str, prefix: str, dry_run: bool, yes: bool, state: Path | None
+    *,
+    name: str,
+    to: str,
+    prefix: str,
+    planned: int | None,
+    dry_run: bool,
+    yes: bool,
+    state: Path | None,
 ) -> None:
     """Return a versioned bucket to its state at an earlier time.
 
@@ -83,27 +96,30 @@ def bucket_rewind(
     scope = f"bucket {name}" + (f", prefix {prefix!r}," if prefix else "")
     age = format_duration((first.undo_ms - first.to_ms) / 1000)
     paragraph(f"Rewind {scope} to {_describe_time(first.to_ms)}, {age} ago:")
-    planned = _Tally(None if dry_run else _SHOWN_CHANGES)
+    plan = _Tally(None if dry_run else _SHOWN_CHANGES)
     page = first.page
-    planned.add(page)
+    plan.add(page)
     while page.after is not None:
         page = call_node(state, api.PlanRewind(name, prefix, first.to_ms, after=page.after)).page
-        planned.add(page)
-    if planned.changes > _SHOWN_CHANGES and not dry_run:
+        plan.add(page)
+    if plan.changes > _SHOWN_CHANGES and not dry_run:
         print("  and more, which --dry-run lists")
-    paragraph(f"Plan: {planned.describe('restore', 'delete')}.")
+    if prefix and not (plan.actions or plan.unchanged):
+        fail(f"no key of bucket {name} begins with {prefix!r}: check the prefix", exits.FAILED)
+    paragraph(f"Plan: {plan.describe('restore', 'delete')}.")
     for note in first.notes:
         paragraph(note)
-    if dry_run or not planned.changes:
+    if dry_run or not plan.changes:
         paragraph("Nothing was changed.")
-        _fail_for_problems(planned, "cannot be returned to that time")
+        _fail_for_problems(plan, "cannot be returned to that time")
         return
     confirm(yes=yes)
-    request = api.RewindBucket(name, first.to_ms, first.planned, prefix)
+    request = api.RewindBucket(name, first.to_ms, planned or first.planned, prefix)
     # These come first, because a process that is killed cannot print them.
-    print(f"If this is interrupted, continue with:\n  {_command_for(state, request, first.to_ms)}")
+    again = _command_for(state, request, first.to_ms)
+    print(f"If this is interrupted, continue with:\n  {again} --planned={request.planned}")
     print(f"To undo it:\n  {_command_for(state, request, first.undo_ms)}", flush=True)
-    done = _run_rewind(state, request, planned.actions.total() + planned.unchanged)
+    done = _run_rewind(state, request, plan.actions.total() + plan.unchanged)
     paragraph(f"Done: {done.describe('restored', 'deleted')}.")
     _fail_for_problems(done, "could not be returned to that time")
 

@@ -9,11 +9,11 @@ from ext.remotes.listing import ListedVersion
 
 
 def versions(text):
-    """Parses versions such as "a1 b2 -3": an ETag, or - for a delete marker, and a second."""
+    """Parses versions such as "a1 b2 -3#x": an ETag, or - for a delete marker, a second, and perhaps an id."""
     return [
         ListedVersion(
-            version_id=word,
-            mtime_ms=int(word[1:]) * 1000,
+            version_id=word.partition("#")[2],
+            mtime_ms=int(word[1:].partition("#")[0]) * 1000,
             etag=word[0].strip("-"),
             is_marker=word[0] == "-",
         )
@@ -27,6 +27,10 @@ def versions(text):
         ("a1 -2 b3", "", True, "a1 -2 b3", "", ""),
         ("a1 -2 b3", "a1 -2", True, "b3", "", ""),
         ("a1 a1 a1", "a1 a1", True, "a1", "", ""),  # the same data, three times within a second
+        ("a1#y", "a1#x a1#y", True, "", "", "a1#x"),  # the first of two equal versions was deleted
+        ("b1#y a1#z", "a1#x b1#y a1#z", True, "", "", "a1#x"),
+        ("b1#y a1#z", "a1#x b1#y", True, "a1#z", "", "a1#x"),
+        ("a1#x b2#y", "a1#new b2#y", True, "", "", ""),
         ("a1 c3", "a1 b2", True, "c3", "", "b2"),  # b2 was deleted from the source
         ("a1 b2 c3", "a1 c3", True, "", "b2", ""),
         ("a1 b2 d9", "a1 x5", True, "d9", "b2", "x5"),  # a client has written x5 to the target

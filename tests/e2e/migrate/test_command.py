@@ -227,6 +227,21 @@ def test_the_buckets_of_other_accounts_fail_a_run_that_names_no_bucket(stores, t
     assert done.stdout.endswith("Everything in these buckets was carried over.\n")
 
 
+def test_a_copy_that_is_still_held_keeps_no_newer_version_out(stores):
+    old, at = stores.old, {"Bucket": "holding", "Key": "k"}
+    old.create_bucket(Bucket="holding", ObjectLockEnabledForBucket=True)
+    held = old.put_object(**at, Body=b"old", ObjectLockLegalHoldStatus="ON")["VersionId"]
+    migrate(*stores.nodes, "holding")
+    old.put_object_legal_hold(**at, LegalHold={"Status": "OFF"})
+    old.delete_object(**at, VersionId=held)
+    old.put_object(**at, Body=b"new")
+    (finding,) = migrate(*stores.nodes, "holding", "--delete", status=1)["findings"]
+    assert "Lift its legal hold" in finding["reason"]
+    assert stores.new.get_object(**at)["Body"].read() == b"new"
+    stores.new.put_object_legal_hold(**at, VersionId=held, LegalHold={"Status": "OFF"})
+    assert migrate(*stores.nodes, "holding", "--delete")["findings"] == []
+
+
 def test_a_bucket_that_only_the_target_has_is_kept_and_fails_a_run_that_deletes(stores):
     stores.new.create_bucket(Bucket="gone")
     stores.new.put_object(Bucket="gone", Key="key", Body=b"deleted in the source")

@@ -103,6 +103,10 @@ def test_a_rewind_shows_its_plan_asks_and_prints_how_to_undo_it(node):
     assert "Nothing was changed" in run_printed(output, "continue with")
     run_printed(output, "To undo")
     assert contents(node, "files") == damaged
+    _, *continuation = shlex.split(re.search("continue with.*\n(.*)", output)[1])
+    assert run_forked([*continuation, "--yes"], os.environ).returncode == exits.FAILED
+    assert contents(node, "files") == damaged  # these keys were written after its plan
+    assert node.storectl("bucket", "rewind", "files", "--to=0s", "--prefix=typo/").returncode
     assert "admin:RewindBucket" in node.log.read_text()
 
 
