@@ -14,7 +14,7 @@ from tests.support.e2e.identical_nodes import SECRET, share
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.tier.processes import ask, run
 from tests.support.upgrade.frozen_stores import unpack_frozen_store
-from tests.support.upgrade.release import LAST_RELEASE, check_out_release
+from tests.support.upgrade.release import LAST_RELEASE, RELEASE, check_out_release
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -22,14 +22,14 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 @pytest.fixture
 def release(tmp_path_factory):
-    """A checkout of version 1.3."""
+    """A checkout of the previous release."""
     return check_out_release(tmp_path_factory.mktemp("release"))
 
 
-@pytest.fixture
-def earlier_version(tmp_path_factory):
-    """A checkout of the version from which a running cluster is upgraded."""
-    return check_out_release(tmp_path_factory.mktemp("release"), LAST_RELEASE)
+@pytest.fixture(params=[RELEASE, LAST_RELEASE])
+def earlier_version(request, tmp_path_factory):
+    """A checkout of each version from which users upgrade."""
+    return check_out_release(tmp_path_factory.mktemp("release"), request.param)
 
 
 def install(cluster, ledger, node, source=None):

@@ -19,6 +19,9 @@ def check_out_release(directory: Path, commit: str = RELEASE) -> Path:
     if archive.returncode:
         pytest.skip("this checkout lacks the history of the repository")
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
+    if commit == RELEASE:  # from Python 3.15 on, int.from_bytes takes no view with a step
+        checksums = directory / "cluster/engine/index/page_checksums.py"
+        checksums.write_text(checksums.read_text().replace("[at::step]", "[at::step].tobytes()"))
     # A release uses private names of these, so it gets its own versions. They take precedence in its directory.
     pins = re.findall(
         r"^(?:aioquic|apsw)==\S+", (directory / "requirements.txt").read_text(), re.MULTILINE
