@@ -29,9 +29,9 @@ from s3.buckets.settings import BucketSettings, decode_settings, encode_settings
 from s3.remote import RemoteError, RemoteS3
 
 _OTHER_STORE = (
-    "nothing was changed, because TARGET has data or identities, and is not a copy of SOURCE. Check the order of the "
-    "two. If SOURCE has lost its data, restore it from TARGET first. Once SOURCE has everything that should be kept, "
-    "run the command a single time with --accept-source"
+    "nothing was changed, because TARGET has data or identities of its own: it is not a copy of SOURCE, or its restore "
+    "has ended. Check the order of the two. If SOURCE has lost its data, restore it from TARGET first. Once SOURCE has "
+    "everything that should be kept, run the command a single time with --accept-source"
 )
 _OTHER_OWNER = (
     "The bucket of this name in the target belongs to another account, or to an earlier account of the same name. "

@@ -16,23 +16,23 @@ from s3.ops.provenance import PROVENANCE_SETTING, StoredProvenance
 
 # The field of a Provenance that marks a backup. In hexadecimal, bit n says that lifecycle rule n is paused.
 _BACKUP = "backup"
+_RESTORING = "restoring"  # the field that marks a bucket until its restore has ended
 
 
 def judge_store(
     source: Mapping[str, BucketOutline], target: Mapping[str, BucketOutline]
 ) -> bool | None:
-    """Returns whether the target is a copy of the source, or None if it has no objects that could show that."""
+    """Returns whether the target is a copy of the source, or None if it has no objects that could show that.
+
+    Once a store has been restored, it is an original that applications change, and no longer a copy of its backup.
+    """
     for name in source.keys() & target.keys():
-        # A restored bucket records its backup as its source for ever, but is the original once it has been backed up.
-        is_reversed = is_backup(source[name]) and _is_copy(source[name], of=target[name])
-        if _is_copy(target[name], of=source[name]) and not is_reversed:
+        recorded = Provenance.parse(target[name].provenance)
+        if recorded is None or recorded.created_ms != source[name].created_ms:
+            continue
+        if _RESTORING in recorded.settings or not is_backup(source[name]):
             return True
     return None if all(bucket.is_empty for bucket in target.values()) else False
-
-
-def _is_copy(bucket: BucketOutline, *, of: BucketOutline) -> bool:
-    recorded = Provenance.parse(bucket.provenance)
-    return recorded is not None and recorded.created_ms == of.created_ms
 
 
 def is_backup(bucket: BucketOutline) -> bool:
@@ -47,7 +47,9 @@ def _paused_rules(provenance: str) -> int | None:
 
 def plan_provenance(original: BucketOutline) -> Provenance:
     """Returns the provenance of a new copy, which is a backup even if its settings never arrive."""
-    return Provenance(original.created_ms, {} if is_backup(original) else {_BACKUP: "0"})
+    return Provenance(
+        original.created_ms, {_RESTORING: "1"} if is_backup(original) else {_BACKUP: "0"}
+    )
 
 
 def plan_settings(original: BucketSettings, created_ms: int) -> BucketSettings:

@@ -24,7 +24,12 @@ def store(created_ms, provenance="", *, is_empty=False):
         (store(1), store(2, "created=1&backup=0"), True),
         ({}, store(2, "created=1&backup=0"), False),  # formed anew
         (store(3, "created=2"), store(2, "created=1&backup=0"), False),  # being restored
-        (store(2, "created=1&backup=0"), store(3, "created=2"), True),  # the restore is repeated
+        (
+            store(2, "created=1&backup=0"),
+            store(3, "created=2&restoring=1"),
+            True,
+        ),  # it was interrupted
+        (store(2, "created=1&backup=0"), store(3, "created=2"), False),  # it has ended
         (store(3, "created=2"), store(2, "created=3&backup=0"), True),  # it was accepted
         (store(2, "created=1&backup=0"), store(1), False),  # the sides are exchanged
         (store(2, "created=3&backup=0"), store(3, "created=2"), False),  # likewise, after a restore

@@ -39,7 +39,7 @@ def test_a_restored_backup_equals_the_original(tmp_path, seed):
             assert changes_of(copy_store(store, backup)) == {}
         original = read_store(store, history.pairs)
         copy_store(backup, new)
-        assert changes_of(copy_store(backup, new)) == {}
+        assert changes_of(copy_store(backup, new, "--accept-source")) == {}
         assert read_store(new, history.pairs) == original
         for row in original["ListAllBuckets"]:
             for rule in original[row["bucket"]]["settings"]["lifecycle"] or ():
