@@ -57,6 +57,7 @@ class BucketMigration:
         has_lock: The source bucket has Object Lock.
         has_order_keys: The source is a storectl cluster, so its version ids can be kept.
         has_gaps: The listing of the source has left something out, so what only the target has may be its copy.
+        has_failed_keys: The target lacks something of a key.
         is_new: The target did not have the bucket before this run.
         provenance: The record that the target should have, or None if its versions are of unknown origin.
         stored_provenance: The record that it has.
@@ -70,6 +71,7 @@ class BucketMigration:
     has_lock: bool = False
     has_order_keys: bool = False
     has_gaps: bool = False
+    has_failed_keys: bool = False
     is_new: bool = False
     provenance: Provenance | None = None
     stored_provenance: Provenance | None = None
@@ -78,6 +80,7 @@ class BucketMigration:
         self, reason: str, key: str, version: ListedVersion | None = None, *, is_loss: bool = True
     ) -> None:
         """Records a finding about a key, or about one of its versions."""
+        self.has_failed_keys |= is_loss and bool(key)
         version_id = "" if version is None or version.version_id == "null" else version.version_id
         self.run.report.add(
             Finding(

@@ -146,8 +146,7 @@ async def _copy_missing(
     replaced = None
     for original in missing:
         # As without versioning, new data replaces old data, but only --delete carries a deletion over.
-        is_null_object = original.version_id in {NULL, ""} and not original.is_marker
-        replaces = bucket.is_suspended and is_null_object and old_null is not None
+        replaces = bucket.is_suspended and _is_null_object(original) and old_null is not None
         kept_id = original.version_id if keeps_order else ""
         if bucket.takes_ids and not (keeps_order or replaces):
             kept_id = portable_id(original, is_suspended=bucket.is_suspended)
@@ -164,6 +163,10 @@ async def _copy_missing(
             if replaces:
                 replaced = old_null
     return replaced
+
+
+def _is_null_object(original: ListedVersion) -> bool:
+    return original.version_id in {NULL, ""} and not original.is_marker
 
 
 async def _find_unreadable(
@@ -295,7 +298,13 @@ async def _delete_surplus(
     originals = await run.source.versions(bucket.name, key)
     deleted = set()
     refused = set()
-    for copy in plan_key(originals, copies, is_versioned=bucket.is_versioned).surplus:
+    plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
+    is_null_replaced = (
+        bucket.is_suspended and not plan.overtaken and any(map(_is_null_object, plan.missing))
+    )
+    for copy in plan.surplus:
+        if is_null_replaced and copy.version_id == NULL:
+            continue  # it stays until its successor has arrived
         try:
             if not run.is_dry_run:
                 await run.target.call(RemoteRequest("DELETE", bucket.name, key, copy.query))

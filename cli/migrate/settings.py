@@ -104,6 +104,8 @@ async def _prepare_versioning(bucket: BucketMigration, status: str, wanted: str)
     if not bucket.takes_ids:
         _report(run, name, "versioning", _IDS_CHANGE, is_loss=False)
         wanted = "Enabled"
+    if status == "Enabled" and not run.deletes:
+        return  # suspending it would let the null versions be replaced for good
     if status != wanted:
         try:
             await _set_versioning(run, name, wanted)
@@ -119,7 +121,7 @@ async def copy_settings(bucket: BucketMigration) -> None:
     run = bucket.run
     name = bucket.name
     steps = {
-        "versioning": partial(copy_versioning, run, name),
+        "versioning": partial(copy_versioning, bucket),
         "acl": partial(_check_acl, run, name),
     }
     steps |= {setting: partial(_copy_setting, bucket, setting) for setting in _SETTINGS}
@@ -134,11 +136,16 @@ async def copy_settings(bucket: BucketMigration) -> None:
             _report(run, name, setting, f"This setting was not copied. {error}")
 
 
-async def copy_versioning(run: Migration, name: str) -> None:
+async def copy_versioning(bucket: BucketMigration) -> None:
     """Suspends the versioning of the target if that of the source is suspended. Raises RemoteError."""
+    run = bucket.run
+    name = bucket.name
     versioning = await run.source.setting(name, "versioning") or Element("")
     if versioning.get("Status") == "Suspended" and not run.is_dry_run:
-        await _set_versioning(run, name, "Suspended")
+        if bucket.takes_ids and not (bucket.is_suspended or run.deletes):
+            _report(run, name, "versioning", _STRICTER, is_loss=False)
+        else:
+            await _set_versioning(run, name, "Suspended")
     if versioning.all("ExcludedPrefixes") or versioning.get("ExcludeFolders") == "true":
         reason = "Prefixes cannot be excluded from versioning here. Use a lifecycle rule for their old versions."
         _report(run, name, "versioning", reason)

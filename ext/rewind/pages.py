@@ -67,6 +67,11 @@ class Rewinder:
         """Returns the consequences that the list of keys does not show."""
         settings = settings_of(self.point.bucket)
         notes = ["Versions that were deleted by their id leave no trace, and cannot be restored."]
+        if self.point.precedes_bucket:
+            notes.append(
+                "That time precedes the migration of this bucket. What the other store had removed, and the former "
+                "tags of its versions, are unknown here."
+            )
         lock = settings.lock
         if lock.mode:
             period = f"{lock.years}-year" if lock.years else f"{lock.days}-day"

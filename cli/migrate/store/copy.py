@@ -16,6 +16,7 @@ from cli.migrate.store.client import StoreSide, read_side
 from cli.migrate.store.limits import StoreLimits
 from cli.migrate.store.plan import (
     is_backup,
+    is_being_restored,
     judge_store,
     plan_provenance,
     plan_settings,
@@ -36,6 +37,10 @@ _OTHER_STORE = (
 _OTHER_OWNER = (
     "The bucket of this name in the target belongs to another account, or to an earlier account of the same name. "
     "Delete it there, and run the command again."
+)
+_HALF_RESTORED = (
+    "The restore of this bucket has not ended, so it is not copied over its backup. Repeat the restore. If an object "
+    "cannot be restored, delete it from the backup first."
 )
 _CONNECTION = (
     "Connections to other systems are not copied, because both stores would then act on them. Keep them in a "
@@ -83,7 +88,9 @@ class StoreCopy:
             await self._limits.copy_encryption_keys()
         run = attrs.evolve(self._run, lift_quotas=self._limits.lift_quotas)
         for name, original in self._source.buckets.items():
-            if self._target.buckets.get(name, original).owner_id == original.owner_id:
+            if is_being_restored(original):
+                report.add(Finding(is_loss=True, reason=_HALF_RESTORED, bucket=name))
+            elif self._target.buckets.get(name, original).owner_id == original.owner_id:
                 await migrate_bucket(run, name, self._prepare_bucket, self._finish_bucket)
             else:
                 report.add(Finding(is_loss=True, reason=_OTHER_OWNER, bucket=name))
@@ -121,7 +128,9 @@ class StoreCopy:
         outline = self._source.buckets[name]
         original = await _read_settings(self._source, name)
         self._report_connections(name, list_connections(original))
-        wanted = plan_settings(original, outline.created_ms)
+        wanted = plan_settings(
+            original, outline.created_ms, is_whole=not (bucket.has_gaps or bucket.has_failed_keys)
+        )
         if wanted.lifecycle:
             reason = _RESUMED if is_backup(outline) else _PAUSED
             self._run.report.add(Finding(is_loss=False, reason=reason, bucket=name))
@@ -135,7 +144,7 @@ class StoreCopy:
             await self._limits.change(api.ImportBucketSettings(name, encode_settings(wanted)))
         await copy_access(bucket, self._source, self._target)
         if not bucket.is_suspended:  # it reports if the target cannot be suspended
-            await copy_versioning(self._run, name)
+            await copy_versioning(bucket)
 
     def _report_connections(self, bucket: str, subjects: Iterable[str]) -> None:
         is_loss = not self._skips_connections

@@ -30,9 +30,14 @@ def judge_store(
         recorded = Provenance.parse(target[name].provenance)
         if recorded is None or recorded.created_ms != source[name].created_ms:
             continue
-        if _RESTORING in recorded.settings or not is_backup(source[name]):
+        if is_being_restored(target[name]) or not is_backup(source[name]):
             return True
     return None if all(bucket.is_empty for bucket in target.values()) else False
+
+
+def is_being_restored(bucket: BucketOutline) -> bool:
+    """Returns whether a restore of a bucket has begun, and has not copied all of it."""
+    return _RESTORING in (Provenance.parse(bucket.provenance) or Provenance()).settings
 
 
 def is_backup(bucket: BucketOutline) -> bool:
@@ -52,11 +57,13 @@ def plan_provenance(original: BucketOutline) -> Provenance:
     )
 
 
-def plan_settings(original: BucketSettings, created_ms: int) -> BucketSettings:
+def plan_settings(
+    original: BucketSettings, created_ms: int, *, is_whole: bool = True
+) -> BucketSettings:
     """Returns the settings for the copy of a bucket that was created at this time.
 
     A backup gets its lifecycle rules disabled, because it must lose only what its source has lost. Its provenance notes
-    which of them were enabled, and a restore enables those again.
+    which of them were enabled, and a restore enables those again. A restore ends only if the copy `is_whole`.
     """
     stored = PROVENANCE_SETTING.within(original)
     paused = None if stored is None else _paused_rules(stored.text)
@@ -65,7 +72,7 @@ def plan_settings(original: BucketSettings, created_ms: int) -> BucketSettings:
             replace(rule, enabled=rule.enabled or bool(paused >> number & 1))
             for number, rule in enumerate(original.lifecycle)
         ]
-        provenance = Provenance(created_ms)
+        provenance = Provenance(created_ms, {} if is_whole else {_RESTORING: "1"})
     else:
         rules = [
             rule for rule in map(_without_transitions, original.lifecycle) if _has_action(rule)

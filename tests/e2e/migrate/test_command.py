@@ -227,6 +227,37 @@ def test_the_buckets_of_other_accounts_fail_a_run_that_names_no_bucket(stores, t
     assert done.stdout.endswith("Everything in these buckets was carried over.\n")
 
 
+def test_versioning_that_was_enabled_in_the_target_is_not_suspended_again(stores):
+    old, new, at = stores.old, stores.new, {"Bucket": "paused"}
+    old.create_bucket(**at)
+    old.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Suspended"})
+    old.put_object(**at, Key="k", Body=b"first")
+    migrate(*stores.nodes, "paused")
+    new.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Enabled"})
+    old.put_object(**at, Key="k", Body=b"second!")
+    migrate(*stores.nodes, "paused", status=None)
+    assert new.get_bucket_versioning(**at)["Status"] == "Enabled"
+    assert [version["Size"] for version in new.list_object_versions(**at)["Versions"]] == [7, 5]
+
+
+def test_a_null_version_stays_until_its_successor_has_arrived(stores):
+    old, new, at = stores.old, stores.new, {"Bucket": "successor"}
+    old.create_bucket(**at)
+    old.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Suspended"})
+    old.put_object(**at, Key="k", Body=b"first")
+    migrate(*stores.nodes, "successor")
+    stores.nodes[0].storectl("encryption-key", "create", "not-in-the-target").check_returncode()
+    old.put_object(
+        **at,
+        Key="k",
+        Body=b"second",
+        ServerSideEncryption="aws:kms",
+        SSEKMSKeyId="not-in-the-target",
+    )
+    migrate(*stores.nodes, "successor", "--delete", status=1)
+    assert new.get_object(**at, Key="k")["Body"].read() == b"first"
+
+
 def test_a_copy_that_is_still_held_keeps_no_newer_version_out(stores):
     old, at = stores.old, {"Bucket": "holding", "Key": "k"}
     old.create_bucket(Bucket="holding", ObjectLockEnabledForBucket=True)

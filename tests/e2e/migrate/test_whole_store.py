@@ -221,3 +221,14 @@ def test_a_store_of_the_last_release_is_refused(stores, tmp_path):
     with running_node(tmp_path / "old", drives=1, source=release) as old:
         assert "this version of storectl" in refusal(old, stores.backup, *WHOLE)
         assert "this version of storectl" in refusal(stores.store, old, *WHOLE)
+
+
+def test_an_incomplete_restore_is_not_copied_over_its_backup(stores, tmp_path):
+    stores.s3.put_object(Bucket="data", Key="secret", Body=b"x", ServerSideEncryption="AES256")
+    copy_store(stores.store, stores.backup)
+    with running_node(tmp_path / "new", drives=1) as new:  # it encrypts nothing yet
+        copy_store(stores.backup, new, status=1)
+        report = copy_store(new, stores.backup, "--accept-source", status=1)
+    assert any("has not ended" in finding["reason"] for finding in report["findings"])
+    with closing(connect(signed_by(stores.backup, stores.pair))) as s3:
+        assert s3.get_object(Bucket="data", Key="secret")["Body"].read() == b"x"
