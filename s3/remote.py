@@ -161,7 +161,7 @@ class RemoteS3:
             yield RemoteResponse(headers, body)
         finally:
             body.connection = None
-            if await connection.finish():
+            if await connection.finish():  # noqa: ASYNC102 - shields itself
                 self._idle.append(connection)
 
     async def call(self, request: RemoteRequest) -> tuple[Mapping[str, str], bytes]:

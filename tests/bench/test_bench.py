@@ -39,6 +39,9 @@ DISKSTATS = """\
  254       0 vda 1713011 181033 27441562 344232 4470831 5609102 4000 1838401 0 584264 2544532 0 0 0 0 0 0
 """
 
+# The workers of a load inherit their iterators, and take no lock of another thread.
+pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork")
+
 
 def put_row(**figures):
     return Row(row="small.put", case="PUT", **figures)
@@ -203,9 +206,6 @@ def git(*arguments):
 
 @pytest.mark.long
 @pytest.mark.e2e
-@pytest.mark.filterwarnings(
-    "ignore:.*use of fork"
-)  # the workers need their iterators, and use no lock
 def test_the_servers_of_another_commit_are_measured(tmp_path, monkeypatch):
     root = Path(cli.__file__).parents[1]
     repository = tmp_path / "repository"
