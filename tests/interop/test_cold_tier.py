@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from ext.tier.copies import RemoteCopy
-from s3.remote import RemoteS3
+from s3.remote import RemoteObject, RemoteS3
 from tests.support.e2e.cluster import Place, running_cluster
 from tests.support.e2e.forking import ForkedProcess
 from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT, in_environment
@@ -96,7 +96,7 @@ def test_an_unfinished_upload_is_aborted_and_no_other(minio):
     async def abort():
         client = RemoteS3(minio.endpoint, minio.access_key, minio.secret_key, now=time.time)
         async with contextlib.aclosing(client):
-            await RemoteCopy(client, "partial", "copy").abort_uploads()
+            await RemoteCopy(RemoteObject(client, "partial", "copy")).abort_uploads()
 
     trio.run(abort)
     left = list_keys(minio, "partial", "uploads")  # MinIO lists those of all buckets
