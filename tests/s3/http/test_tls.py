@@ -60,7 +60,6 @@ class World:
             return self.streams[-1]
         context = ssl.create_default_context(cafile=str(self.directory / "cert.pem"))
         context.maximum_version = version
-        context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF  # on by default in early releases of 3.11
         stream = await trio.open_ssl_over_tcp_stream("localhost", self.port, ssl_context=context)
         self.streams.append(stream)
         return stream
