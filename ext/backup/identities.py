@@ -196,7 +196,9 @@ def _sealed_of(record: Record) -> list[bytes]:
         case User() if record.password:
             return [record.password]
         case Providers():
-            return [one.client_secret for one in record.providers if one.client_secret]
+            return [
+                provider.client_secret for provider in record.providers if provider.client_secret
+            ]
     return []
 
 
@@ -210,8 +212,10 @@ def _with_sealed(record: Record, sealed: Sequence[bytes]) -> Record:
         case Providers():
             secrets = iter(sealed)
             providers = [
-                replace(one, client_secret=next(secrets)) if one.client_secret else one
-                for one in record.providers
+                replace(provider, client_secret=next(secrets))
+                if provider.client_secret
+                else provider
+                for provider in record.providers
             ]
             return Providers(tuple(providers))
     return record

@@ -39,7 +39,9 @@ async def _describe_store(
     return api.StoreDescription(
         recipient=recipient_of(directory.editor.vault),
         quotas=quotas,
-        connections=[f"{one.kind} {entry.name}" for one in registries for entry in one.entries],
+        connections=[
+            f"{registry.kind} {entry.name}" for registry in registries for entry in registry.entries
+        ],
         tokens=len(await list_names(registers, TOKENS)),
     )
 

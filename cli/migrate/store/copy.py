@@ -183,7 +183,10 @@ async def plan_store_copy(
         )
     if not (run.accepts_source or await _may_overwrite(source, target)):
         raise ConfigError(_OTHER_STORE)
-    owners = {name: f"{one.owner_id} {one.creator}".strip() for name, one in source.buckets.items()}
+    owners = {
+        name: f"{bucket.owner_id} {bucket.creator}".strip()
+        for name, bucket in source.buckets.items()
+    }
     source.server.owners = owners
     target.server.owners = owners
     return StoreCopy(run, source, target, StoreLimits(run, source, target), skips_connections)
@@ -198,7 +201,7 @@ async def _may_overwrite(source: StoreSide, target: StoreSide) -> bool:
         await _transfer(source, target, kind, is_dry_run=True)
         for kind in get_args(api.IdentityKind)
     ]
-    return any(one.shared for one in compared) or not any(one.present for one in compared)
+    return any(kind.shared for kind in compared) or not any(kind.present for kind in compared)
 
 
 async def _transfer(

@@ -34,8 +34,8 @@ class _Holder(NamedTuple):
 
 def _quotas_of(side: StoreSide) -> dict[_Holder, Quota]:
     quotas = {
-        _Holder(account=one.account, user=one.user): Quota(one.bytes, one.objects)
-        for one in side.description.quotas
+        _Holder(account=setting.account, user=setting.user): Quota(setting.bytes, setting.objects)
+        for setting in side.description.quotas
     }
     for name, bucket in side.buckets.items():
         if quota := Quota(bucket.quota_bytes, bucket.quota_objects):
