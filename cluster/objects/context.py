@@ -43,6 +43,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     layout: Callable[[], Layout]
     clock: HybridClock
     runtime: Runtime
+    started_ms: int  # the wall time at which this process began to serve
     node_id: NodeId
     nursery: Background  # outlives requests
     settings: ObjectSettings

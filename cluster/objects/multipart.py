@@ -8,7 +8,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
-from cluster.base.errors import NotFoundError
+from cluster.base.errors import NotFoundError, OverloadedError, UnavailableError
 from cluster.base.ids import RowKey, UploadId
 from cluster.metadata.register_client import RegisterRef
 from cluster.metadata.scan import ScannedRow, Scanner, Span
@@ -22,6 +22,7 @@ from cluster.objects.model import (
     SummarizeParts,
     UploadInfo,
 )
+from cluster.objects.read.get import cut_parts, open_pieces
 from cluster.objects.spill.registers import find_register, start_move
 from cluster.objects.write.commit import commit_version, committed_version
 from cluster.objects.write.imported import imported_as, insertion_of
@@ -153,6 +154,8 @@ async def complete_upload(
     work = partial(summarize, opened, parts)
     summary = work() if len(parts) <= _BATCH_PARTS else await context.runtime.offload(work)
     mutation, bodies = _make_completion(context, bucket, upload, parts, summary)
+    if context.layout().n == 1 and opened.mtime_ms <= context.started_ms:
+        await _require_readable(context, ref, parts)
     limit = (BelowVersionLimit(),) if mutation.named else ()
     write = partial(
         commit_version,
@@ -191,6 +194,23 @@ def _choose_parts(stored: Sequence[Part], choices: Sequence[PartChoice]) -> tupl
             raise NotFoundError("part", str(choice.number))
         parts.append(part)
     return tuple(parts)
+
+
+async def _require_readable(context: StoreContext, ref: RegisterRef, parts: Sequence[Part]) -> None:
+    """Raises NotFoundError("part") if the end of a part cannot be read, so that the client sends it again.
+
+    A store of one drive may have been restored since the upload began, from a copy that lacks the files of parts.
+    """
+    for part in parts:
+        if not part.size:
+            continue
+        pieces, owners = await cut_parts(context, [(part, part.size - 1, part.size)])
+        try:
+            await (await open_pieces(context, ref, pieces, owners)).aclose()
+        except OverloadedError:
+            raise
+        except UnavailableError as error:
+            raise NotFoundError("part", str(part.number)) from error
 
 
 def _make_completion(

@@ -99,6 +99,7 @@ class ObjectStore:
             layout=layout,
             clock=clock,
             runtime=runtime,
+            started_ms=runtime.wall_ms(),
             node_id=node_id,
             nursery=nursery,
             settings=settings,

@@ -200,11 +200,7 @@ class StoredObject:
         return FallbackReader(reader, start, partial(self._reopen, tried, stop))
 
     async def cut(self, start: int, stop: int) -> tuple[list[Piece], dict[DataId, RegisterRef]]:
-        """Returns the pieces of a byte range, and the register of each that belongs to a shared body.
-
-        All references are resolved now, because only the shards of a deleted body have a grace period.
-        """
-        context = self._context
+        """Returns `cut_parts` for a byte range of the version."""
         ranges = list[tuple[Part, int, int]]()
         parts = await self.parts()
         for index in parts.find_touched(start, stop):
@@ -214,13 +210,7 @@ class StoredObject:
             high = min(stop - offset, part.size)
             if low < high:
                 ranges.append((part, low, high))
-        references = [part for part, _, _ in ranges if part.shared is not None]
-        shared = await read_shared_parts(context, references) if references else {}
-        pieces = [
-            cut_piece(context, part if part.shared is None else shared[part.shared], low, high)
-            for part, low, high in ranges
-        ]
-        return pieces, {part.data_id: body_ref(body) for body, part in shared.items()}
+        return await cut_parts(self._context, ranges)
 
     async def _reopen(self, tried: set[DataId], stop: int, start: int) -> Reader | None:
         """Opens the bytes [start, stop) where they are now, which may be a recoded body or a copy on a tier.
@@ -278,6 +268,22 @@ class StoredObject:
                 raise SupersededError("the version's data moved to or from a tier during the read")
             body = current.body
         raise UnavailableError("no reachable drive has the object's inline data or part list")
+
+
+async def cut_parts(
+    context: StoreContext, ranges: Sequence[tuple[Part, int, int]]
+) -> tuple[list[Piece], dict[DataId, RegisterRef]]:
+    """Returns the pieces for byte ranges of parts, and the register of each that belongs to a shared body.
+
+    All references are resolved now, because only the shards of a deleted body have a grace period.
+    """
+    references = [part for part, _, _ in ranges if part.shared is not None]
+    shared = await read_shared_parts(context, references) if references else {}
+    pieces = [
+        cut_piece(context, part if part.shared is None else shared[part.shared], low, high)
+        for part, low, high in ranges
+    ]
+    return pieces, {part.data_id: body_ref(body) for body, part in shared.items()}
 
 
 def cut_piece(context: StoreContext, part: Part, low: int, high: int) -> Piece:

@@ -1,5 +1,6 @@
 """Follows docs/how-to/copy-one-drive.md, and compares the restored stores with a model (I39)."""
 
+import hashlib
 import json
 import os
 import re
@@ -206,6 +207,9 @@ def test_what_a_restore_lacks_is_named_and_serves_when_it_arrives(tmp_path, is_s
             reply = client.ask("POST", "/data/open", query="uploads=")[2].decode()
             upload = re.search("<UploadId>(.*?)<", reply)[1]
             lacking.append(put("open", b"part", f"partNumber=1&uploadId={upload}"))
+            etag = hashlib.md5(b"part" * 70_000).hexdigest()
+            listed = f"<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>"
+            completion = f"<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>".encode()
             before = list_shards(node)
             upload_parts(client, "/data/parts", [b"parts" * 70_000])
             lacking += [path.relative_to(node.root) for path in list_shards(node) - before]
@@ -226,7 +230,11 @@ def test_what_a_restore_lacks_is_named_and_serves_when_it_arrives(tmp_path, is_s
         assert set(report) == {f"/data/{key}" for key in (*keys, "open")}
         assert any(f"{len(report)} objects or parts" in text for text in node.status()["warnings"])
         assert (node.drive(1) / "damaged" / later.name).exists()
-        ask(node, "PUT", "/data/open", b"part" * 70_000)
+        with client_of(node) as client:
+            status, _, answer = client.ask("POST", "/data/open", completion, f"uploadId={upload}")
+            assert (status, b"InvalidPart" in answer) == (400, True)
+            client.ask("PUT", "/data/open", b"part" * 70_000, f"partNumber=1&uploadId={upload}")
+            assert client.ask("POST", "/data/open", completion, f"uploadId={upload}")[0] == 200
         assert ask(node, "GET", "/data/open") == (200, b"part" * 70_000)
         ask(node, "PUT", "/data/again", b"again" * 70_000)
         assert ask(node, "GET", "/data/again") == (200, b"again" * 70_000)
