@@ -20,9 +20,9 @@ _GROUPS = {
     "apply": ("cli.commands.declared", "apply_command"),
     "bucket": ("cli.commands.data.buckets", "bucket"),
     "chaos": ("cli.chaos.commands", "chaos"),
-    "cluster": ("cli.commands.cluster", "cluster_group"),
+    "cluster": (__name__, "cluster_group"),
     "completion": ("cli.commands.remote", "completion"),
-    "config": ("cli.commands.cluster", "config_group"),
+    "config": ("cli.commands.config", "config_group"),
     "doctor": ("cli.commands.observe.doctor", "doctor"),
     "drive": ("cli.commands.drives", "drive"),
     "encryption-key": ("cli.commands.access", "encryption_key"),
@@ -35,7 +35,7 @@ _GROUPS = {
     "migrate": ("cli.migrate_command", "migrate_command"),
     "minio": ("cli.minio.command", "minio"),
     "node": (__name__, "node"),
-    "object": ("cli.commands.cluster", "object_group"),
+    "object": ("cli.commands.status", "object_group"),
     "oidc": ("cli.commands.sessions", "oidc"),
     "policy": ("cli.commands.access", "policy"),
     "profile": ("cli.commands.remote", "profile"),
@@ -46,7 +46,7 @@ _GROUPS = {
     "scrub": ("cli.commands.healing", "scrub"),
     "server": ("cli.minio.command", "server"),
     "share": ("cli.commands.data.share", "share"),
-    "status": ("cli.commands.cluster", "cluster_status"),
+    "status": ("cli.commands.status", "cluster_status"),
     "target": ("cli.commands.data.targets", "target"),
     "tier": ("cli.commands.data.tiers", "tier"),
     "token": ("cli.commands.sessions", "token"),
@@ -76,6 +76,21 @@ _SECTIONS = {
     ),
     "Monitoring": ("doctor", "top", "trace", "watch"),
     "Configuration": ("config", "apply", "export", "profile", "whoami", "completion", "server"),
+}
+_CLUSTER_COMMANDS = {
+    "backup": ("cli.commands.backup", "backup"),
+    "fork": ("cli.commands.fork", "fork"),
+    "new-authority": ("cli.commands.backup", "new_authority"),
+    "promote": ("cli.commands.fork", "promote"),
+    "recover": ("cli.commands.recovery", "recover"),
+    "replace-key": ("cli.commands.backup", "replace_key"),
+    "restore": ("cli.commands.backup", "restore"),
+    "resume-gc": ("cli.commands.recovery", "resume_collection"),
+    "rotate": ("cli.commands.rotation", "rotate"),
+    "secrets": ("cli.commands.rotation", "secrets"),
+    "serve-reads": ("cli.commands.recovery", "serve_reads"),
+    "status": ("cli.commands.status", "cluster_status"),
+    "upgrade": ("cli.commands.upgrade", "cluster_upgrade"),
 }
 _NODE_COMMANDS = {
     "accept-clock": ("cli.commands.nodes", "node_accept_clock"),
@@ -173,6 +188,11 @@ class _Sections(click.Group):
 def _broken_command(word: str, problem: str) -> click.Command:
     """Returns a stand-in for the command of an extension, so that the help and the other commands still work."""
     return click.Command(word, help=problem, callback=lambda: fail(problem, CONFIG))
+
+
+@click.group("cluster", commands=_Commands(_CLUSTER_COMMANDS))
+def cluster_group() -> None:
+    """Show the state of the cluster, back it up, restore or fork it, rotate its secrets, and finish an upgrade."""
 
 
 @click.group(commands=_Commands(_NODE_COMMANDS))

@@ -205,9 +205,6 @@ def _print_replaced_keys(done: dict[str, Any]) -> None:
         print("These secrets are not shown again: give each to its user.")
 
 
-BACKUP_COMMANDS = (backup, restore, new_authority, replace_key)
-
-
 def read_backup(file: Path, passphrase_file: Path | None) -> Backup:
     """Reads and decrypts a backup, and asks for the passphrase if necessary. Raises ConfigError."""
     from cluster.state.backup import decrypt_backup  # noqa: PLC0415 - slow to load

@@ -18,9 +18,8 @@ from cli.target import refuse_remote
 from cluster.admin.api.forks import PromoteStore
 from cluster.admin.api.status import GetClusterStatus
 from cluster.base.errors import ConfigError, SealedError
-from cluster.layout.document import Outbound
-from cluster.layout.forks import OUTBOUND_WORK
 from cluster.layout.names import name_of
+from cluster.layout.outbound import OUTBOUND_WORK, Outbound
 from cluster.state.config import expand_directories, expand_drives
 from cluster.state.directory import StateDirectory
 from cluster.state.locations import DriveUrl, only_directories

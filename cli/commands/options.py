@@ -1,5 +1,8 @@
 """Options and prompts that several commands share."""
 
+# Few commands name a drive.
+__lazy_modules__ = ["cluster.state.locations"]
+
 import re
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -114,9 +114,6 @@ def resume_collection(*, state: Path | None, as_json: bool) -> None:
     show(done | {"outcome": "resumed"}, _show_outcome, as_json=as_json)
 
 
-RECOVERY_COMMANDS = (serve_reads, recover, resume_collection)
-
-
 def _list_undecodable(
     state: Path | None, plan: api.RecoveryPlan
 ) -> Iterator[api.UndecodableVersion]:

@@ -14,7 +14,7 @@ from cluster.admin.api.status import (
     ObjectPlacement,
     SetHealth,
 )
-from cluster.layout.forks import OUTBOUND_WORK
+from cluster.layout.outbound import OUTBOUND_WORK
 
 _LARGEST_PUT = 5 << 30  # S3's limit: a store with this much free space accepts every PUT
 _USUAL_FREE_PAGES = 8 << 20  # bytes on a drive

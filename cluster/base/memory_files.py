@@ -1,5 +1,8 @@
 """Anonymous files in memory (memfd_create(2))."""
 
+# Commands import this module, but create no file.
+__lazy_modules__ = ["tempfile"]
+
 import ctypes
 import os
 import tempfile

@@ -7,6 +7,9 @@ names that directory.
 All functions that take a path block, and raise OSError.
 """
 
+# Commands import this module, but only connect.
+__lazy_modules__ = ["shutil", "tempfile"]
+
 import errno
 import math
 import os

@@ -14,6 +14,7 @@ from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
 from cluster.layout.levels import FIRST_LEVEL
 from cluster.layout.members import DriveEntry, MountDepth, NodeEntry
 from cluster.layout.names import Machines, machines_of
+from cluster.layout.outbound import Outbound
 from cluster.layout.partitions import SYSTEM, Code, CodeChange, DriveRef, Partition, Position
 from cluster.layout.quorum import needed_shards
 
@@ -21,8 +22,6 @@ BLOCK_BYTES = 64 * 1024
 CHUNK_BYTES = 4 * 1024 * 1024
 
 
-# The kinds of work with which a store changes other systems; see cluster.layout.forks.
-type Outbound = Literal["replication", "tiers", "notifications"]
 # What only the files of MinIO have during an import (ADR 117): some keys, the data of some versions, or nothing.
 type ImportStage = Literal["keys", "data", ""]
 

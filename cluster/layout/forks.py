@@ -4,20 +4,13 @@
 copies and in the register. Every node converts these in the same way when it reads them. Pure.
 """
 
-from collections.abc import Collection, Mapping
-from typing import Final
+from collections.abc import Collection
 
 from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId
-from cluster.layout.document import Layout, Outbound
-
-# What each kind of outbound work does when it is on.
-OUTBOUND_WORK: Final[Mapping[Outbound, str]] = {
-    "replication": "sends versions and delete markers to the destinations of replication",
-    "tiers": "moves data to the tiers, and deletes copies there",
-    "notifications": "sends events to the targets of notifications",
-}
+from cluster.layout.document import Layout
+from cluster.layout.outbound import OUTBOUND_WORK, Outbound
 
 
 def inherit_layout(layout: Layout, cluster: ClusterId, ancestors: tuple[ClusterId, ...]) -> Layout:

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 
 from cluster.base.errors import ConfigError
-from cluster.layout.document import Layout, Outbound
-from cluster.layout.forks import OUTBOUND_WORK
+from cluster.layout.document import Layout
+from cluster.layout.outbound import OUTBOUND_WORK, Outbound
 
 
 class OutboundWork:

@@ -4,6 +4,15 @@ Each drive stores its own identity. But if all drives are missing, only the stat
 All functions block.
 """
 
+# Most commands import this module, but never use these.
+__lazy_modules__ = [
+    "hmac",
+    "shutil",
+    "cluster.state.locations",
+    "cluster.state.mirror",
+    "cluster.state.secrets",
+]
+
 import fcntl
 import hmac
 import json
@@ -13,12 +22,13 @@ import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.state.locations import DriveLocation, parse_location
+from cluster.state.locations import parse_location
 from cluster.state.mirror import (
     MIRROR,
     read_mirrored,
@@ -27,6 +37,9 @@ from cluster.state.mirror import (
     write_mirrored,
 )
 from cluster.state.secrets import KeyPair, identify_key, read_private
+
+if TYPE_CHECKING:  # msgspec would load it for the annotation
+    from cluster.state.locations import DriveLocation
 
 DEFAULT_STATE = "storectl-state"  # the name of a state directory that the operator has not named
 DEFAULT_DRIVE = "storectl-drive"  # the name of the drive in a directory of `node start DIR`

@@ -16,7 +16,7 @@ from cluster.base.meters import CounterMeter, GaugeMeter, LabelValues, Meter
 from cluster.base.version import __version__
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ANSWERING, DriveState
-from cluster.layout.forks import OUTBOUND_WORK
+from cluster.layout.outbound import OUTBOUND_WORK
 from cluster.node.restored_copy import find_journal_problem
 from cluster.node.running import Node
 

@@ -14,9 +14,16 @@ def modules_with(module: str, then: str = "pass") -> set[str]:
 
 
 def test_a_command_does_not_wait_until_a_node_is_loaded():
-    loaded = modules_with("cli.main", "dict(cli.main.main.commands), dict(cli.main.node.commands)")
+    groups = "cli.main.main, cli.main.node, cli.main.cluster_group"
+    loaded = modules_with("cli.main", f"[dict(group.commands) for group in ({groups})]")
     assert "cli.commands.access" in loaded
     assert not loaded & {"trio", "apsw", "rich", "cluster.node.running", "cli.serve.node"}
+
+
+def test_the_status_loads_only_what_it_needs():
+    loaded = modules_with("cli.main", "cli.main.cluster_group.commands['status']")
+    assert "cli.commands.status" in loaded
+    assert not loaded & {"attrs", "crc32c", "cryptography", "tempfile", "cli.commands.backup"}
 
 
 def test_the_command_of_an_extension_loads_no_node():

@@ -5,7 +5,7 @@ from typing import Annotated
 import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse
-from cluster.layout.document import Outbound
+from cluster.layout.outbound import Outbound
 
 
 class ForkState(AdminResponse, frozen=True):

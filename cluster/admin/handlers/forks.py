@@ -6,7 +6,8 @@ from cluster.admin.api import forks as api
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError
 from cluster.layout.document import Layout
-from cluster.layout.forks import OUTBOUND_WORK, turn_on
+from cluster.layout.forks import turn_on
+from cluster.layout.outbound import OUTBOUND_WORK
 
 
 def describe_fork(layout: Layout) -> api.ForkState | None:

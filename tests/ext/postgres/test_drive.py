@@ -10,7 +10,7 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from cli.commands.cluster import config_show
+from cli.commands.config import config_show
 from cluster.base.errors import ConfigError
 from cluster.base.ids import BucketId, DataId, DriveId, RowKey
 from cluster.drives.drive import DriveError, DriveFullError, DriveState, ShardCorruptError

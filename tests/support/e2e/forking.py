@@ -168,7 +168,8 @@ if __name__ == "__main__":
     from cluster.state import backup
     from ext.loading import BUILT_IN_EXTENSIONS
 
-    dict(cli.main.main.commands), dict(cli.main.node.commands)  # loads them
+    for group in cli.main.main, cli.main.node, cli.main.cluster_group:
+        dict(group.commands)  # loads them
     for name in *_LOADED_ON_DEMAND, *BUILT_IN_EXTENSIONS.values():
         importlib.import_module(name.partition(":")[0])
 
