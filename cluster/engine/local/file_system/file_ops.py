@@ -25,8 +25,6 @@ _libc = ctypes.CDLL(None, use_errno=True)
 class FileOps:
     """The file system calls that drives make. All of them block and must run in a worker thread."""
 
-    _read_flags = 0
-
     def create(self, path: Path) -> int:
         """Creates a file for writing. Raises FileExistsError if it exists, since files are never overwritten (I6)."""
         return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -90,11 +88,14 @@ class FileOps:
         total = 0
         for start in range(0, len(buffers), _MAX_BUFFERS):
             batch = buffers[start : start + _MAX_BUFFERS]
-            got = os.preadv(fd, batch, offset + total, self._read_flags)
+            got = self._read_batch(fd, batch, offset + total)
             total += got
             if got != sum(map(len, batch)):
                 break
         return total
+
+    def _read_batch(self, fd: int, buffers: Sequence[memoryview | bytearray], offset: int) -> int:
+        return os.preadv(fd, buffers, offset)
 
     def punch_hole(self, fd: int, offset: int, length: int) -> None:
         """Frees the blocks of a range, which reads as zeros afterwards. Not every file system supports that."""

@@ -9,6 +9,8 @@ import errno
 import os
 import struct
 import sys
+from array import array
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -18,19 +20,19 @@ from cluster.engine.local.file_system.mount_table import read_mounts
 _OPENAT2: Final = 437  # the same on all architectures but Alpha and MIPS
 _AT_FDCWD: Final = -100
 _RESOLVE_CACHED: Final = 0x20
+_RWF_NOWAIT: Final = 0x8
 _OPEN_HOW = struct.Struct("QQQ")  # flags, mode, resolve
 if sys.platform == "linux":  # commands such as `apply` import this module on any system
     # Updating the access time could wait for the journal.
     _FOR_READING = _OPEN_HOW.pack(os.O_RDONLY | os.O_CLOEXEC | os.O_NOATIME, 0, _RESOLVE_CACHED)
     _FOR_LOOKUP = _OPEN_HOW.pack(os.O_PATH | os.O_CLOEXEC, 0, _RESOLVE_CACHED)
 # The flags of a read, by file system. tmpfs has no disk, and refuses RWF_NOWAIT.
-_READ_FLAGS = {"tmpfs": 0}
-# A Python that was built for an old C library, as conda's is, lacks this flag.
-if hasattr(os, "RWF_NOWAIT"):
-    _READ_FLAGS |= dict.fromkeys(("ext4", "xfs", "btrfs", "f2fs"), os.RWF_NOWAIT)
+_READ_FLAGS = {"tmpfs": 0} | dict.fromkeys(("ext4", "xfs", "btrfs", "f2fs"), _RWF_NOWAIT)
 
-_syscall = ctypes.PyDLL(None, use_errno=True)["syscall"]  # keeps the GIL, since it does not wait
+_libc = ctypes.PyDLL(None, use_errno=True)  # keeps the GIL, since these calls do not wait
+_syscall = _libc["syscall"]
 _syscall.argtypes = ctypes.c_long, ctypes.c_long, ctypes.c_char_p, ctypes.c_char_p, ctypes.c_size_t
+_Start = ctypes.c_char * 0  # gives the address of a buffer of any length
 
 
 class CachedFileOps(FileOps):
@@ -43,10 +45,24 @@ class CachedFileOps(FileOps):
         """See FileOps."""
         if self._file_system is None:
             self._file_system = _find_file_system(path)
-            self._read_flags = _READ_FLAGS.get(self._file_system, 0)
         if self._file_system not in _READ_FLAGS:
             raise OSError(errno.EOPNOTSUPP, "opening a file may block")
         return _open_cached(path, _FOR_READING)
+
+    def _read_batch(self, fd: int, buffers: Sequence[memoryview | bytearray], offset: int) -> int:
+        """Calls the C library, because `os.preadv` takes no flags in a Python that was built for an old one."""
+        assert self._file_system is not None
+        vectors = array("L")  # struct iovec
+        for buffer in buffers:
+            vectors.append(ctypes.addressof(_Start.from_buffer(buffer)))
+            vectors.append(len(buffer))
+        flags = _READ_FLAGS[self._file_system]
+        count: int = _libc.preadv2(
+            fd, vectors.tobytes(), len(buffers), ctypes.c_long(offset), flags
+        )
+        if count < 0:
+            raise OSError(ctypes.get_errno(), "the file cannot be read from the cache")
+        return count
 
 
 def _open_cached(path: Path, how: bytes) -> int:

@@ -2,11 +2,14 @@
 
 import contextlib
 import os
+import tempfile
 from pathlib import Path
 
 import pytest
 
+from cluster.engine.local.file_system.mount_table import find_mount, read_mounts
 from cluster.engine.local.shards.page_cache import CachedFileOps
+from tests.support.checkout import ROOT
 
 
 def read(files, path):
@@ -38,6 +41,21 @@ def test_a_cached_read_does_not_write_the_access_time(cached):
     os.utime(path, (1, 2))
     read(files, path)
     assert path.stat().st_atime == 1
+
+
+def test_a_disk_is_read_from_the_cache_in_every_build_of_python():
+    """The temporary directories of tests may be in memory, where a read needs no flag."""
+    with tempfile.NamedTemporaryFile(dir=ROOT) as file:
+        path, files = Path(file.name), CachedFileOps()
+        mount = find_mount(read_mounts(), path)
+        if mount.kind not in {"ext4", "xfs", "btrfs"}:
+            pytest.skip("the checkout is not on a local disk")
+        path.write_bytes(b"abc" * 4096)
+        first, second = bytearray(2), memoryview(bytearray(3))
+        fd = files.open_read(path)
+        assert files.read(fd, [first, bytearray(), second], 1) == 5
+        files.close(fd)
+        assert (first, bytes(second)) == (b"bc", b"abc")
 
 
 def test_a_file_system_that_is_not_known_to_be_local_is_refused():
