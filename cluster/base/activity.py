@@ -13,14 +13,17 @@ import trio
 from cluster.base.wakeups import seconds_to_beat
 
 LONGEST_REST_SECONDS = 60.0  # the safety net; at this interval, all tasks run a round in any case
+_UNSTEADY_SHARE = (
+    0.2  # of the time since the last activity, for which a task rests in an unsteady cluster
+)
 
 
 class ActivitySignal:
     """The signal that background work may have arisen. Use it only on the Trio thread.
 
     Attributes:
-        is_steady: Returns False while the cluster has a fault or changes its shape. No task rests then, because much
-            of that work depends on the passing of time, or on the progress of other nodes.
+        is_steady: Returns False while the cluster has a fault or changes its shape. Rests are short then at first,
+            because much of that work depends on the passing of time, or on the progress of other nodes.
     """
 
     def __init__(self) -> None:
@@ -44,13 +47,18 @@ class ActivityWatch:
     def __init__(self, activity: ActivitySignal) -> None:
         self._activity = activity
         self._noted = activity.next_event()
+        self._quiet_since = trio.current_time()
 
     async def rest(self) -> None:
         """Waits until there has been activity since the last rest ended, for at most `LONGEST_REST_SECONDS`.
 
         Call it after a round that has left no work, and before the usual interval, which limits the rate of rounds.
         """
-        seconds = seconds_to_beat(LONGEST_REST_SECONDS) if self._activity.is_steady() else 0.0
+        seconds = seconds_to_beat(LONGEST_REST_SECONDS)
+        if not self._activity.is_steady():
+            seconds = min(seconds, _UNSTEADY_SHARE * (trio.current_time() - self._quiet_since))
         with trio.move_on_after(seconds):
             await self._noted.wait()
+        if self._noted.is_set():
+            self._quiet_since = trio.current_time()
         self._noted = self._activity.next_event()

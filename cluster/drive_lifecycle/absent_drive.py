@@ -31,6 +31,7 @@ class AbsentDrive:
     lost_rows = None
     incarnations = None
     is_in_sync = False
+    lacks_rows = False
     fenced = BALLOT_ZERO
     instance = ""
 

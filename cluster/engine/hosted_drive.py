@@ -59,6 +59,11 @@ class HostedDrive(Drive, Protocol):
         ...
 
     @property
+    def lacks_rows(self) -> bool:
+        """Whether the drive has missing or undecided rows."""
+        ...
+
+    @property
     def incarnations(self) -> Incarnations | None:
         """Which opening of the drive has made which commits. Peers store the last one, to detect an old copy."""
         ...

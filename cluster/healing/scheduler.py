@@ -199,11 +199,11 @@ class Healing:
         return None
 
     def _knows_of_gaps(self) -> bool:
-        """Returns whether a drive of this node knows that it lacks the layout or rows, or that another drive does."""
+        """Returns whether a drive of this node knows that it lacks the layout or rows."""
         drives = [drive for _, drive in self._held_key_spaces()]
         has_losses = any(drive.lost_rows and drive.lost_rows.losses().ranges for drive in drives)
-        is_in_sync = all(drive.is_in_sync for drive in drives)
-        return has_losses or not is_in_sync or self._agreement.has_outdated_copies
+        lacks_rows = any(drive.lacks_rows for drive in drives)
+        return has_losses or lacks_rows or self._agreement.has_outdated_copies
 
     async def _fill_missing_rows(self) -> tuple[bool, bool]:
         """Copies missed rows to this node's drives, concurrently so that their requests to a node share one RPC.

@@ -82,6 +82,28 @@ def test_an_idle_cluster_makes_few_rpcs_and_rarely_wakes(monkeypatch):
     assert 0 < steps.counts.total() / node_minutes < 60, steps.counts
 
 
+def test_the_survivors_of_an_outage_come_to_rest_and_repair_when_it_ends(monkeypatch):
+    rpcs = count_rpcs(monkeypatch)
+
+    async def work(world):
+        bucket = await store_and_rest(world)
+        world.cut_off(3)
+        await trio.sleep(10)
+        for number in range(8):
+            request = put_request((2 + number, 300_000), world.rng)
+            await world.processes[1].store.put(bucket, b"%d" % number, request)
+        await trio.sleep(240)
+        rpcs.clear()
+        await trio.sleep(120)
+        assert 0 < rpcs.total() < 60, rpcs
+        world.network.heal()
+        await trio.sleep(15)
+        row = object_row(bucket.bucket_id, b"0")
+        assert all(row in drive.disk.index.rows for drive in world.drives_on(3))
+
+    simulate(scripted_scenario(PLAN, work, 1), seed=1)
+
+
 async def miss_a_write(world):
     """Lets the drives of a resting node miss a write without noticing it, and returns when they have repaired it."""
     bucket = await store_and_rest(world)

@@ -136,7 +136,12 @@ class Registers:
     @property
     def is_in_sync(self) -> bool:
         """Whether the drive knows of no row that it or another drive has missed, and of none that is undecided."""
-        return self.rows.hints.is_empty and not self.rows.missing and not self.rows.undecided
+        return self.rows.hints.is_empty and not self.lacks_rows
+
+    @property
+    def lacks_rows(self) -> bool:
+        """Whether the drive knows of a row that it has missed, or that is undecided."""
+        return bool(self.rows.missing or self.rows.undecided)
 
     @property
     def is_gc_paused(self) -> bool:

@@ -13,7 +13,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, CorruptError, UnavailableError
-from cluster.base.ids import DataId, RowKey, data_id_hlc
+from cluster.base.ids import DataId, PartitionId, data_id_hlc
 from cluster.drives.throttle import Priority, Throttle
 from cluster.layout.document import Layout
 from cluster.metadata.register_client import RegisterRef
@@ -47,12 +47,12 @@ def is_outdated(layout: Layout, part: Part) -> bool:
     return (part.k, part.m) != (code.k, code.m)
 
 
-def has_all_drives(context: StoreContext, row: RowKey) -> bool:
-    """Returns whether every drive that would get a shard of a new body of this row can take it."""
+def lacks_drives(context: StoreContext, partition: PartitionId) -> bool:
+    """Returns whether a drive that would get a shard of a new body in this partition cannot take it."""
     try:
-        return not TargetChoice(context, context.partition_for(row)).first().avoid
+        return bool(TargetChoice(context, partition).first().avoid)
     except ClusterError:
-        return False
+        return True
 
 
 @attrs.frozen

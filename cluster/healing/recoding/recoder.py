@@ -12,7 +12,7 @@ recoder watches some of the rows in between, and scans again as soon as none of 
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 
 import attrs
 import msgspec
@@ -30,7 +30,7 @@ from cluster.drives.window import Window
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.engine.rows.outdated_rows import OutdatedRow, OutdatedRows
 from cluster.healing.anti_entropy.closed_parts import drop_closed_parts
-from cluster.healing.recoding.bodies import BodyRecoder, UnreadableBodyError, has_all_drives
+from cluster.healing.recoding.bodies import BodyRecoder, UnreadableBodyError, lacks_drives
 from cluster.healing.repair.shards import RoundPacing
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
@@ -104,6 +104,9 @@ class Recoder:
         self._reported: set[RowKey] = set()  # the rows for which RecodingFailed was emitted
         # Some of the outdated rows that the last round has left, each with the drive's view of such rows.
         self._awaited: list[tuple[OutdatedRows, RowKey]] = []
+        # Whether that round has met rows whose partitions lack a drive, and whether it has met any others.
+        self._has_blocked_rows = False
+        self._has_other_rows = False
         self.count = RecodingCount()
 
     async def run(self, wait_for_layout: Callable[[], Awaitable[None]]) -> None:
@@ -117,7 +120,7 @@ class Recoder:
             await self.recode_all()
             is_idle = self.count.bodies == before
             delay = pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
-            if self._is_all_recoded():
+            if self._is_all_recoded() or self._waits_for_drives():
                 await watch.rest()
             with trio.move_on_after(delay):
                 while self._context.layout() is layout and not await self._are_awaited_rows_done():
@@ -128,6 +131,10 @@ class Recoder:
         """Returns whether none of this node's drives in service has an outdated body."""
         views = (drive.outdated_rows for drive in self._own().values())
         return all(rows is None or rows.is_recoded for rows in views)
+
+    def _waits_for_drives(self) -> bool:
+        """Returns whether the last round has only found bodies that cannot be recoded until a drive has returned."""
+        return self._has_blocked_rows and not self._has_other_rows
 
     async def _are_awaited_rows_done(self) -> bool:
         """Forgets the awaited rows that are no longer outdated, and returns whether that has removed the last one.
@@ -150,6 +157,8 @@ class Recoder:
         The progress can be shown only when all drives have counted their bodies, so a first pass only counts.
         """
         self._awaited.clear()
+        self._has_blocked_rows = False
+        self._has_other_rows = False
         await self._scan_drives(is_counting=True)
         await self._scan_drives(is_counting=False)
 
@@ -220,17 +229,24 @@ class Recoder:
         if self._context.layout().code_change is not None:
             remaining = (*scan.others, *scan.last_share)
             self._awaited += [(scan.rows, outdated.row) for outdated in remaining]
-        await for_each(scan.others, self._settings.at_once, partial(self._reconcile, scan))
+        if not self._waits_for_drives():
+            await for_each(scan.others, self._settings.at_once, partial(self._reconcile, scan))
 
     def _take_share(self, scan: _Scan, page: Sequence[OutdatedRow]) -> list[OutdatedRow]:
         """Returns the rows of a page for which this drive is responsible, and adds the page to the scan's numbers.
 
         The other rows go into the random sample `scan.others` (reservoir sampling; Vitter's algorithm R).
         """
-        layout = self._context.layout()
+        context = self._context
+        layout = context.layout()
+        is_blocked = cache(partial(lacks_drives, context))
         share = []
         for outdated in page:
             scan.found += 1
+            if layout.code_change is None and is_blocked(context.partition_for(outdated.row)):
+                self._has_blocked_rows = True
+            else:
+                self._has_other_rows = True
             holding = outdated.holding
             is_voter = holding.role is DriveRole.VOTER
             if is_voter and holding.position == find_responsible(layout, outdated):
@@ -239,7 +255,7 @@ class Recoder:
             elif len(scan.others) < _SAMPLE_ROWS:
                 scan.others.append(outdated)
             else:
-                slot = self._context.runtime.rng.randrange(scan.found)
+                slot = context.runtime.rng.randrange(scan.found)
                 if slot < _SAMPLE_ROWS:
                     scan.others[slot] = outdated
         return share
@@ -268,7 +284,7 @@ class Recoder:
         context = self._context
         row = outdated.row
         await self._switch.wait_running()
-        if not self._may_work() or not has_all_drives(context, row):
+        if not self._may_work() or lacks_drives(context, context.partition_for(row)):
             return
         if await self._drop_if_closed(scan, outdated):
             return

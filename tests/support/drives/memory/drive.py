@@ -329,6 +329,11 @@ class MemoryDrive:
         return self._registers.is_in_sync
 
     @property
+    def lacks_rows(self) -> bool:
+        """See HostedDrive."""
+        return self._registers.lacks_rows
+
+    @property
     def watermark(self) -> CommitWatermark:
         """The last durable commit."""
         return self._commits.watermark
