@@ -52,11 +52,15 @@ class MigrationProgress:
         """Returns a line about the progress, and keeps a sample for later estimates."""
         done = self._done_versions
         total = max(done, self.total_versions)  # clients may have written since the count
-        bound = "" if self.is_counted else "at least "
+        of_total = ""
+        if self.is_counted:
+            of_total = f" of {total:,}"
+        elif total > done:
+            of_total = f" of at least {total:,}"
         copied_bytes = self._counts.copied_bytes
         rate = int(copied_bytes / max(1, now - self._began))
         parts = [
-            f"{done:,} of {bound}{total:,} versions",
+            f"{done:,}{of_total} versions",
             f"{format_size(copied_bytes)} copied",
             f"{format_size(rate)}/s",
         ]

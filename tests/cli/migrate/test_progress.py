@@ -11,7 +11,8 @@ GIB = 1 << 30
 @pytest.mark.parametrize(
     ("done", "total", "begins", "ends"),
     [
-        ({}, (0, 0, False), "0 of at least 0 versions", "/s"),
+        ({}, (0, 0, False), "0 versions,", "/s"),
+        ({"copied_versions": 9}, (5, 0, False), "9 versions,", "/s"),
         ({"present_versions": 9}, (2000, 0, False), "9 of at least 2,000 versions", "/s"),
         ({}, (2000, 0, True), "0 of 2,000 versions", "/s"),
         ({"copied_versions": 400, "copied_markers": 100}, (2000, 0, True), "500 of", "30 seconds left"),
