@@ -8,9 +8,9 @@ import base64
 import hashlib
 import re
 import ssl
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager, suppress
-from datetime import UTC, datetime
+import time
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager, suppress
 from urllib.parse import quote, urlsplit
 
 import attrs
@@ -34,6 +34,7 @@ _MAX_DOCUMENT_BYTES = 16 << 20
 # It includes the names that AWS allowed until 2018, and has no character with a meaning in a URL.
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _NO_VALUES: Mapping[str, str] = {}
+_NETWORK_ERRORS = httpcore2.NetworkError, httpcore2.TimeoutException, httpcore2.ProtocolError
 _DELAYS_SECONDS = (0.25, 0.5, 1, 2, 4, 8, 15, 30)  # together enough for a server to restart
 
 
@@ -142,11 +143,11 @@ class RemoteS3:
         """Sends a request once, and provides the response. This and reading its body raise RemoteError."""
         region = self.region
         encoded = self._encode(request)
-        with _network_errors(self.url):
+        with _NetworkErrors(self.url):
             connection = await self._connection()
         body = _Body(self.url, connection)
         try:
-            with _network_errors(self.url):
+            with _NetworkErrors(self.url):
                 response = await connection.send(encoded)
             headers: dict[str, str] = {}
             for raw_name, raw_value in response.headers:
@@ -154,8 +155,8 @@ class RemoteS3:
                 value = raw_value.decode("latin-1")
                 headers[name] = f"{headers[name]},{value}" if name in headers else value
             self.is_storectl |= TAKES_IMPORTS in headers
-            if not 200 <= response.status_code < 300:
-                error = self._error(response.status_code, await self.read(body))
+            if not 200 <= response.status < 300:
+                error = self._error(response.status, await self.read(body))
                 error.has_new_region = self.region != region
                 raise error
             yield RemoteResponse(headers, body)
@@ -219,11 +220,11 @@ class RemoteS3:
 
     def _encode(self, request: RemoteRequest) -> EncodedRequest:
         url = urlsplit(self.url)
-        headers = request.encode_headers()
+        headers = [(b"host", url.netloc.encode()), *request.encode_headers()]
         payload = UNSIGNED_PAYLOAD
         if isinstance(request.body, bytes):
             payload = hashlib.sha256(request.body).hexdigest()
-        headers += (b"host", url.netloc.encode()), (b"user-agent", self.user_agent)
+        headers.append((b"user-agent", self.user_agent))
         if self.session_token:
             headers.append((b"x-amz-security-token", self.session_token.encode()))
         if owner := self.owners.get(request.bucket):
@@ -242,7 +243,7 @@ class RemoteS3:
             access_key=self.access_key,
             secret=self.secret_key,
             region=self.region,
-            amz_date=f"{datetime.fromtimestamp(self.now(), UTC):%Y%m%dT%H%M%SZ}",
+            amz_date=time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self.now())),
             payload=payload,
         )
         target = f"{path}?{query}" if query else path
@@ -406,12 +407,20 @@ async def with_retries[T](step: Callable[[], Awaitable[T]], retries: int | None 
         await trio.sleep(delay)
 
 
-@contextmanager
-def _network_errors(server: str) -> Iterator[None]:
-    try:
-        yield
-    except (httpcore2.NetworkError, httpcore2.TimeoutException, httpcore2.ProtocolError) as error:
-        raise RemoteError(server, 0, type(error).__name__, describe_failure(error)) from error
+@attrs.frozen
+class _NetworkErrors:
+    """Translates the errors of httpcore2 in its block. A generator would cost several times as much."""
+
+    _server: str
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        if isinstance(error, _NETWORK_ERRORS):
+            raise RemoteError(
+                self._server, 0, type(error).__name__, describe_failure(error)
+            ) from error
 
 
 @attrs.define
@@ -429,7 +438,7 @@ class _Body:
 
     async def __anext__(self) -> bytes:
         assert self.connection is not None
-        with _network_errors(self._server):
+        with _NetworkErrors(self._server):
             piece = await self.connection.receive()
         if not piece:
             raise StopAsyncIteration
