@@ -10,7 +10,15 @@ import attrs
 import msgspec
 
 from cluster.objects.model import NULL
-from s3.objects.imports import DIGEST_ELEMENT, DIGESTS_HEADER, ETAG_FORMAT
+from s3.objects.imports import (
+    DIGEST_ELEMENT,
+    DIGESTS_HEADER,
+    ETAG_FORMAT,
+    EXACT_TIME_ELEMENT,
+    GRANTS_ELEMENT,
+    ORDER_ELEMENT,
+    TAGS_CHANGED_ELEMENT,
+)
 from s3.protocol.dates import parse_date
 from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
@@ -27,6 +35,10 @@ class ListedVersion(msgspec.Struct, frozen=True, kw_only=True):
     size: int = 0
     is_marker: bool = False
     attribute_digest: str = ""  # of its metadata, tags and lock, if the listing has one
+    # Only a listing with digests shows the following.
+    order_key: str = ""  # unless that is its id
+    tags_changed_ms: int = 0
+    has_grants: bool = False
 
     @property
     def query(self) -> dict[str, str]:
@@ -35,7 +47,7 @@ class ListedVersion(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def second(self) -> int:
-        """Its time in whole seconds, which is all that a listing of storectl or AWS shows."""
+        """Its time in whole seconds, which is all that an ordinary listing of storectl or AWS shows."""
         return self.mtime_ms // 1000
 
     @property
@@ -192,10 +204,18 @@ def order_versions(key: str, entries: Sequence[ListingEntry], *, is_ordered: boo
 
 
 async def list_key(
-    server: RemoteS3, bucket: str, key: str, *, has_versions: bool = True
+    server: RemoteS3,
+    bucket: str,
+    key: str,
+    *,
+    has_versions: bool = True,
+    wants_digests: bool = False,
 ) -> list[ListedVersion]:
     """Returns the versions of one key, oldest first. Raises RemoteError."""
-    first = await KeyListing(server, bucket, key, page_size=100, has_versions=has_versions).next()
+    listing = KeyListing(
+        server, bucket, key, page_size=100, has_versions=has_versions, wants_digests=wants_digests
+    )
+    first = await listing.next()
     if first is None or first.key != key:
         return []
     if first.is_contradictory:
@@ -214,13 +234,22 @@ def _version_of(entry: Element) -> ListedVersion:
         version_id = ""
     else:
         version_id = entry.get("VersionId") or "null"
-    mtime_ms = round(parse_date(entry.get("LastModified") or "") * 1000)
+    if exact_time := entry.get(EXACT_TIME_ELEMENT):
+        mtime_ms = int(exact_time)
+    else:
+        mtime_ms = round(parse_date(entry.get("LastModified") or "") * 1000)
+    order_key = entry.get(ORDER_ELEMENT) or ""
     if entry.name == "DeleteMarker":
-        return ListedVersion(version_id=version_id, mtime_ms=mtime_ms, is_marker=True)
+        return ListedVersion(
+            version_id=version_id, mtime_ms=mtime_ms, is_marker=True, order_key=order_key
+        )
     return ListedVersion(
         version_id=version_id,
         mtime_ms=mtime_ms,
         etag=(entry.get("ETag") or "").strip('"'),
         size=int(entry.get("Size") or ""),
         attribute_digest=entry.get(DIGEST_ELEMENT) or "",
+        order_key=order_key,
+        tags_changed_ms=int(entry.get(TAGS_CHANGED_ELEMENT) or 0),
+        has_grants=entry.get(GRANTS_ELEMENT) == "true",
     )

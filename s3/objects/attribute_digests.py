@@ -1,4 +1,4 @@
-"""The digest of a version's metadata, tags and lock, which ListObjectVersions shows on request.
+"""What ListObjectVersions shows on request: a version's place in its history, and the digest of its attributes.
 
 Equal digests tell `storectl migrate` that a copy is up to date. See docs/formats/imports.md.
 """
@@ -7,8 +7,15 @@ import hashlib
 
 import msgspec
 
+from cluster.objects.model import Version
 from s3.encryption.segments import CUSTOMER
-from s3.objects.imports import DIGEST_ELEMENT
+from s3.objects.imports import (
+    DIGEST_ELEMENT,
+    EXACT_TIME_ELEMENT,
+    GRANTS_ELEMENT,
+    ORDER_ELEMENT,
+    TAGS_CHANGED_ELEMENT,
+)
 from s3.objects.metadata import ObjectMeta, decode
 from s3.protocol.xml import element
 from s3.request import Access, Need
@@ -16,8 +23,16 @@ from s3.request import Access, Need
 _encoder = msgspec.json.Encoder(order="sorted")
 
 
+def position_xml(version: Version) -> str:
+    """Formats the time in milliseconds and the order key, with which a copy takes the place of its original."""
+    xml = element(EXACT_TIME_ELEMENT, version.mtime_ms)
+    if version.version_id != version.order:
+        xml += element(ORDER_ELEMENT, version.order.hex())
+    return xml
+
+
 def attribute_digest_xml(access: Access, version: Need, attributes: bytes, now: float) -> str:
-    """Formats the element with the digest, or returns "" unless the caller may read all that it covers.
+    """Formats the elements about the attributes, or returns "" unless the caller may read all that they cover.
 
     A digest would confirm a guess. Each permission is needed even if the version has no such attribute, because the
     presence of the element would otherwise reveal that.
@@ -35,12 +50,18 @@ def attribute_digest_xml(access: Access, version: Need, attributes: bytes, now: 
     needs = (
         read,
         version.reading("Tagging"),
+        version.reading("Acl"),
         msgspec.structs.replace(read, action="s3:GetObjectRetention"),
         msgspec.structs.replace(read, action="s3:GetObjectLegalHold"),
     )
     if not all(access.allows(need, attributes) for need in needs):
         return ""
-    return element(DIGEST_ELEMENT, attribute_digest(meta, now))
+    xml = element(DIGEST_ELEMENT, attribute_digest(meta, now))
+    if meta.changed.tags_ms:
+        xml += element(TAGS_CHANGED_ELEMENT, meta.changed.tags_ms)
+    if meta.owner_id or meta.acl is not None:
+        xml += element(GRANTS_ELEMENT, "true")
+    return xml
 
 
 def attribute_digest(meta: ObjectMeta, now: float) -> str:

@@ -42,9 +42,13 @@ OTHER_ACCOUNTS = "x-storectl-other-accounts"
 ACTS_AS = "x-amz-storectl-account"
 # "keep" or "drop", in HeadBucket and in CreateBucket (ADR 97). A server that always keeps them ignores it.
 SLASHES_HEADER = "x-storectl-leading-slashes"
-# With "true", it asks ListObjectVersions for the element below. Servers that do not know it ignore it.
+# With "true", it asks ListObjectVersions for the elements below. Servers that do not know it ignore it.
 DIGESTS_HEADER = "x-storectl-attribute-digests"
 DIGEST_ELEMENT = "AttributeDigest"
+ORDER_ELEMENT = "OrderKey"  # in hexadecimal, if it is not the version id
+EXACT_TIME_ELEMENT = "ModifiedMs"
+TAGS_CHANGED_ELEMENT = "TagsChangedMs"  # if a client has replaced the tags
+GRANTS_ELEMENT = "HasGrants"  # if the version has an ACL, or belongs to another account
 REPLICA_ATTRIBUTES = "storectl-replica"  # the sub-resource of PutReplicaAttributes
 IMPORT_STATUS = "storectl-import"  # the sub-resource of GetImportStatus; its value names a bucket
 NOTHING_IMPORTED = "NoSuchConfiguration"  # its error code unless the store has imported MinIO

@@ -23,7 +23,7 @@ from cluster.objects.model import (
 from s3.buckets.ownership import owner_xml
 from s3.encryption.digests import is_encrypted
 from s3.errors import S3Error, invalid_argument
-from s3.objects.attribute_digests import attribute_digest_xml
+from s3.objects.attribute_digests import attribute_digest_xml, position_xml
 from s3.objects.etags import ETagCodec, cluster_codec, codec_to_read
 from s3.objects.imports import DIGESTS_HEADER
 from s3.objects.listed_metadata import listed_metadata_xml
@@ -356,6 +356,8 @@ async def _row(
         f"<Key>{params.encode(entry.key)}</Key><VersionId>{version_text(version.version_id)}</VersionId>"
         f"<IsLatest>{str(entry.is_latest).lower()}</IsLatest><LastModified>{timestamp(version.mtime_ms)}</LastModified>"
     )
+    if params.shows_digests:
+        xml += position_xml(version)
     meta = decode(version.attributes)
     owner = owner_xml(bucket, meta)
     if version.delete_marker:

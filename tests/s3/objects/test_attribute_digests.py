@@ -57,6 +57,7 @@ def test_a_version_with_a_key_of_the_client_has_no_digest():
         ("s3:PutObject", {}, ["plain", "tagged"]),
         ("s3:GetObjectVersion", {}, []),
         ("s3:GetObjectVersionTagging", {}, []),
+        ("s3:GetObjectVersionAcl", {}, []),
         ("s3:GetObjectRetention", {}, []),
         ("s3:GetObjectLegalHold", {}, []),
         ("s3:GetObjectVersion", KEPT, ["plain"]),
