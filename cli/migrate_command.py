@@ -164,7 +164,8 @@ def migrate_command(
     BUCKET, their users, keys, groups, policies and quotas are carried over, too, which needs --state, --endpoint or
     --profile for TARGET.
 
-    With --whole-store, the command backs up a store to a second one. With the sides exchanged, it restores it.
+    With --whole-store, the command backs up a store to a second one. With the sides exchanged, it restores it, or
+    only each BUCKET.
 
     If TARGET has imported MinIO in place, the command refuses to copy identities, and the buckets of that import.
 
@@ -188,8 +189,8 @@ def migrate_command(
         fail(
             "--whole-store needs --delete, because it removes what SOURCE has revoked", exits.USAGE
         )
-    if is_whole_store and (buckets or iam_export or _names_directories(source)):
-        fail("--whole-store takes two URLs, and neither BUCKET nor --iam-export", exits.USAGE)
+    if is_whole_store and (iam_export or _names_directories(source)):
+        fail("--whole-store takes two URLs, and no --iam-export", exits.USAGE)
     target = _url(target)
     report = MigrationReport(findings, version_ids)
     volume = _open_volume(source) if _names_directories(source) else None
@@ -202,9 +203,8 @@ def migrate_command(
         store = VolumeSource(volume, source_access_key)
     secret = _secret(secret_file, "--secret-file", "STORECTL_SECRET_KEY")
     server = run.open_server(target, access_key, secret, trust)
-    has_identities = (
-        is_whole_store or iam_export is not None or (volume is not None and not buckets)
-    )
+    is_whole_source = (is_whole_store or volume is not None) and not buckets
+    has_identities = is_whole_source or iam_export is not None
     refuse_merge(store, server, buckets, has_identities=has_identities)
     minio = None
     if iam_export is not None:
@@ -212,11 +212,15 @@ def migrate_command(
     elif volume is not None and has_identities:
         call_node(state, ListPolicies())  # ends the command if the target cannot be administered
         minio = run.MinioImport(read_identities(volume, report), state)
-    migration = Migration(source=store, target=server, report=report, **options)
+    migration = Migration(
+        source=store, target=server, report=report, is_whole_store=is_whole_store, **options
+    )
     work = partial(run.migrate_store, migration, buckets, minio)
     if is_whole_store:
         assert remote is not None
-        work = partial(run.copy_whole_store, migration, remote, skips_connections=skips_connections)
+        work = partial(
+            run.copy_whole_store, migration, remote, buckets, skips_connections=skips_connections
+        )
     run.run_migration(migration, work, as_json=as_json)
 
 

@@ -6,13 +6,14 @@ from cli.migrate.context import BucketMigration
 from ext.remotes.attributes import VersionAttributes
 from ext.remotes.listing import ListedVersion
 from s3.encryption.kms import kms_key_name
-from s3.objects.imports import IMPORTED_ETAG, IMPORTED_TIME
+from s3.objects.imports import CHANGED, IMPORTED_ETAG, IMPORTED_TIME
 from s3.objects.lock import date_text, lock_headers
 from s3.objects.metadata import STANDARD, STORAGE_CLASSES
 from s3.objects.tags import tagging_header
 
 _ENCRYPTION = "x-amz-server-side-encryption"
 _KEY_ID = "x-amz-server-side-encryption-aws-kms-key-id"
+_BUCKET_KEY = "x-amz-server-side-encryption-bucket-key-enabled"
 _STORAGE_CLASS = "x-amz-storage-class"
 
 
@@ -21,6 +22,8 @@ def import_headers(version: ListedVersion, attributes: VersionAttributes) -> dic
     headers = attributes.metadata | {IMPORTED_TIME: date_text(version.mtime_ms)}
     if version.keeps_etag:
         headers[IMPORTED_ETAG] = version.etag
+    if version.tags_changed_ms:  # a rewind must know that the former tags are gone
+        headers[CHANGED] = f"{version.tags_changed_ms},0,0"
     if attributes.tags:
         headers["x-amz-tagging"] = tagging_header(attributes.tags)
     headers |= {name.decode(): value.decode() for name, value in lock_headers(attributes.lock)}
@@ -28,6 +31,7 @@ def import_headers(version: ListedVersion, attributes: VersionAttributes) -> dic
         headers[_STORAGE_CLASS] = attributes.headers[_STORAGE_CLASS]
     if algorithm := attributes.headers.get(_ENCRYPTION):
         headers[_ENCRYPTION] = algorithm
+        headers[_BUCKET_KEY] = attributes.headers.get(_BUCKET_KEY, "false")
     if key_id := attributes.headers.get(_KEY_ID):
         headers[_KEY_ID] = portable_key_id(key_id)
     return headers

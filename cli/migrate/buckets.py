@@ -12,7 +12,7 @@ from cli.migrate.identification import identify_source, save_provenance
 from cli.migrate.keys import list_copies, migrate_key
 from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
-from cli.migrate.settings import copy_settings, prepare_bucket
+from cli.migrate.settings import copy_settings, prepare_migration
 from cli.migrate.source import SourceListing
 from cluster.base.supervision import run_together
 from ext.remotes.listing import KeyListing, ListedKey, ListedVersion
@@ -25,6 +25,10 @@ _OTHER_SOURCE = (
     "The source does not seem to be the bucket that was copied here before, so --delete has changed nothing. If the "
     "source has lost its data, restore it from the target first. Once it has everything that should be kept, run the "
     "command a single time with --delete --accept-source."
+)
+_OF_BACKUP = (
+    "This bucket is part of a backup, and was not copied, because it would lose its lifecycle rules, its ACLs and its "
+    "quota. To restore it, name it together with --whole-store --delete, and use the root keys."
 )
 SURPLUS_BUCKET = (
     "Only the target has this bucket, and --delete leaves it alone. If it was deleted from the source, delete it from "
@@ -62,7 +66,7 @@ class _JobQueue:
 
 
 async def migrate_bucket(
-    run: Migration, name: str, prepare: _Step = prepare_bucket, finish: _Step = copy_settings
+    run: Migration, name: str, prepare: _Step = prepare_migration, finish: _Step = copy_settings
 ) -> None:
     """Migrates a bucket, and reports what fails. Raises RemoteError if a server cannot be reached.
 
@@ -77,7 +81,10 @@ async def migrate_bucket(
     try:
         originals = await run.source.listing(name, report)
         first = await originals.next()  # fails for a missing bucket, before anything is created
-        if await identify_source(bucket):
+        is_accepted = await identify_source(bucket)
+        if bucket.is_from_backup and not run.is_whole_store:
+            run.report.add(Finding(is_loss=True, reason=_OF_BACKUP, bucket=name))
+        elif is_accepted:
             await prepare(bucket)
             await save_provenance(bucket)
             await _migrate_keys(bucket, first, originals)

@@ -1,6 +1,6 @@
 """What all steps of a migration share."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 
 import attrs
 import trio
@@ -20,6 +20,7 @@ class Migration:
         parallel: How many keys are handled at once, and how many bodies are in transit at once.
         deletes: What the source does not have is deleted from the target.
         accepts_source: The operator confirms source buckets that are not those which were copied before.
+        is_whole_store: The run is a backup or a restore, which also copies what S3 cannot express.
         is_quick: Versions that the target already has are not examined.
         verifies: The data of all versions is read from both sides and compared.
         is_dry_run: Nothing is changed.
@@ -34,6 +35,7 @@ class Migration:
     parallel: int = 16
     deletes: bool = False
     accepts_source: bool = False
+    is_whole_store: bool = False
     is_quick: bool = False
     verifies: bool = False
     is_dry_run: bool = False
@@ -54,11 +56,15 @@ class BucketMigration:
         is_versioned: The target bucket keeps versions.
         is_suspended: Its versioning is suspended, so an ordinary write replaces the null version.
         takes_ids: It keeps versions, and lets them keep the id "null" or a UUID.
+        has_acls: The objects of the source may have ACLs, which this run does not copy.
         has_lock: The source bucket has Object Lock.
         has_order_keys: The source is a storectl cluster, so its version ids can be kept.
         has_gaps: The listing of the source has left something out, so what only the target has may be its copy.
         has_failed_keys: The target lacks something of a key.
         is_new: The target did not have the bucket before this run.
+        is_known: An earlier run has copied this very bucket into the target.
+        is_from_backup: The source bucket is part of a backup of a whole store.
+        target_headers: The target's response to HeadBucket, unless it `is_new`.
         provenance: The record that the target should have, or None if its versions are of unknown origin.
         stored_provenance: The record that it has.
     """
@@ -68,11 +74,15 @@ class BucketMigration:
     is_versioned: bool = False
     is_suspended: bool = False
     takes_ids: bool = False
+    has_acls: bool = False
     has_lock: bool = False
     has_order_keys: bool = False
     has_gaps: bool = False
     has_failed_keys: bool = False
     is_new: bool = False
+    is_known: bool = False
+    is_from_backup: bool = False
+    target_headers: Mapping[str, str] = attrs.field(factory=dict)
     provenance: Provenance | None = None
     stored_provenance: Provenance | None = None
 

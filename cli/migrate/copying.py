@@ -32,6 +32,8 @@ _MD5_ETAG = re.compile(r"[0-9a-f]{32}(?:-([1-9][0-9]{0,4}))?")
 _RANGE_BYTES = 64 << 20  # of a part, if the original parts are unknown
 _PARTS_AT_ONCE = 4  # of one object
 _ABORT_SECONDS = 10.0
+_EMPTY_MD5 = hashlib.md5(usedforsecurity=False).hexdigest()
+_OTHER_CHECKSUM = "The source does not show the parts of this object, so the checksum of the copy's parts differs."
 _CHECKSUM_HEADERS = {algorithm.header.decode(): name for name, algorithm in ALGORITHMS.items()}
 
 
@@ -101,6 +103,7 @@ class VersionCopy:
         for name in _CHECKSUM_HEADERS.keys() & original.keys():
             headers["x-amz-checksum-algorithm"] = _CHECKSUM_HEADERS[name]
             headers["x-amz-checksum-type"] = "COMPOSITE" if "-" in original[name] else "FULL_OBJECT"
+        is_composite = headers.get("x-amz-checksum-type") == "COMPOSITE"
         await self._copy.abort_uploads()  # of an interrupted migration
         upload = await self._copy.begin_upload(headers)
         try:
@@ -117,6 +120,8 @@ class VersionCopy:
                 await upload.abort()
             raise
         self._report(original, matches_etag=matches_etag or not sizes)
+        if is_composite and not (sizes or matches_etag):
+            self.bucket.report(_OTHER_CHECKSUM, self.key, self.version)
         return version_id
 
     def _ranges(self, sizes: Sequence[int]) -> list[range | None]:
@@ -136,6 +141,10 @@ class VersionCopy:
         md5s: dict[int, str] = {}
 
         async def send(number: int, span: range | None) -> None:
+            if span is not None and not span:  # no Range can ask for it
+                await upload.put_part(number, b"", {})
+                md5s[number] = _EMPTY_MD5
+                return
             md5 = "" if trusts_etag else await digest_of(self.original.open(span), "md5")
             async with self.original.open(span) as part:
                 headers = _body_headers(part.headers, md5)

@@ -147,7 +147,7 @@ class CheckedListing:
 
 async def find_versions(server: RemoteS3, bucket: str, key: str) -> list[ListedVersion]:
     """Returns the versions of a key, or else its object if only that is listed. Raises RemoteError."""
-    if versions := await list_key(server, bucket, key):
+    if versions := await list_key(server, bucket, key, wants_digests=True):
         return versions
     try:
         return await list_key(server, bucket, key, has_versions=False)

@@ -1,5 +1,6 @@
 """Finds out whether the source is the bucket that earlier runs have copied, and keeps the record of that."""
 
+from collections.abc import Mapping
 from functools import partial
 
 from cli.migrate.context import BucketMigration
@@ -11,20 +12,22 @@ from s3.remote import RemoteError, RemoteRequest, with_retries
 
 
 async def identify_source(bucket: BucketMigration) -> bool:
-    """Sets `is_new` and `provenance`, and returns whether the run may go on. It writes nothing. Raises RemoteError."""
+    """Notes what both sides are, and returns whether the run may go on. It writes nothing. Raises RemoteError."""
     run = bucket.run
     birth = await run.source.birth(bucket.name, is_minio=run.is_from_minio)
-    try:
-        is_empty = await KeyListing(run.target, bucket.name, page_size=2).next() is None
-    except RemoteError as error:
-        if error.code != "NoSuchBucket":
-            raise
+    bucket.is_from_backup = birth.is_backup
+    headers = await _head_target(bucket)
+    if headers is None:
         bucket.is_new = True
         bucket.provenance = Provenance(birth.created_ms)
         return True
-    headers, _ = await with_retries(partial(run.target.call, RemoteRequest("HEAD", bucket.name)))
+    bucket.target_headers = headers
     recorded = Provenance.parse(headers.get(PROVENANCE_HEADER, ""))
     bucket.provenance = bucket.stored_provenance = recorded
+    if recorded is not None and 0 < recorded.created_ms == birth.created_ms:
+        bucket.is_known = True
+        return True
+    is_empty = await _is_target_empty(bucket)
     if recorded is None and is_empty:
         bucket.provenance = Provenance(birth.created_ms)
         return True
@@ -38,6 +41,25 @@ async def identify_source(bucket: BucketMigration) -> bool:
         return False
     bucket.provenance = Provenance(birth.created_ms, known.settings)
     return True
+
+
+async def _head_target(bucket: BucketMigration) -> Mapping[str, str] | None:
+    """Returns the headers of HeadBucket, or None if the target does not have the bucket."""
+    try:
+        headers, _ = await with_retries(
+            partial(bucket.run.target.call, RemoteRequest("HEAD", bucket.name))
+        )
+    except RemoteError as error:
+        if error.status == 404:
+            return None
+        if not error.is_transient:
+            await _is_target_empty(bucket)  # only the response to a GET has the reason
+        raise
+    return headers
+
+
+async def _is_target_empty(bucket: BucketMigration) -> bool:
+    return await KeyListing(bucket.run.target, bucket.name, page_size=2).next() is None
 
 
 async def _shares_a_version(bucket: BucketMigration) -> bool:

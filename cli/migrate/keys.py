@@ -1,13 +1,15 @@
 """Brings the versions of one key in the target up to date with the source."""
 
+from collections import deque
 from collections.abc import Sequence
 
 import attrs
 from msgspec.structs import replace
 
+from cli.migrate.acls import report_grants
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
-from cli.migrate.plan import may_keep_order, plan_key, portable_id
+from cli.migrate.plan import placed_ids, plan_key, portable_id
 from cluster.objects.model import NULL
 from ext.remotes.attributes import VersionAttributes, attribute_updates, read_attributes
 from ext.remotes.listing import ListedVersion, list_key
@@ -38,6 +40,10 @@ _COMPLIANT = "The copy has a COMPLIANCE retention, which cannot become the GOVER
 _INCOMPLETE = "This key is incomplete, so the target may lack it or serve an older version."
 _OUTDATED = "The target serves an older version of this key."
 _NEWEST_UNREADABLE = "No version of this key was added, because its newest one cannot be read."
+_NEW_ID = (
+    "The copy has another version id, because its own would have put it below an older version. --version-ids FILE "
+    "lists the old and the new ids."
+)
 _NO_KMS_KEY = ". Create it with `storectl encryption-key create NAME`, and run the command again."
 
 
@@ -84,7 +90,7 @@ async def list_copies(bucket: BucketMigration, key: str) -> list[ListedVersion]:
     """Returns the versions that a key has in the target now. Raises RemoteError."""
     if bucket.is_new and bucket.run.is_dry_run:
         return []
-    return await list_key(bucket.run.target, bucket.name, key)
+    return await list_key(bucket.run.target, bucket.name, key, wants_digests=True)
 
 
 async def _reconcile(
@@ -113,10 +119,12 @@ async def _reconcile(
     for original, copy in plan.present:
         if not (run.is_quick or original.is_marker or copy.has_attributes_of(original)):
             await _update(bucket, key, original, copy)
+        if not run.is_quick:
+            await report_grants(bucket, key, original)
         await _record(bucket, key, original, copy.version_id)
         run.report.counts.present_versions += 1
         run.report.counts.present_bytes += original.size
-    replaced = await _copy_missing(bucket, key, originals, copies, plan.missing)
+    replaced = await _copy_missing(bucket, key, copies, plan.missing)
     for original in plan.overtaken:
         bucket.report(unreadable.get(original, _OVERTAKEN), key, original)
     if keeps_surplus:
@@ -131,7 +139,6 @@ async def _reconcile(
 async def _copy_missing(
     bucket: BucketMigration,
     key: str,
-    originals: Sequence[ListedVersion],
     copies: Sequence[ListedVersion],
     missing: Sequence[ListedVersion],
 ) -> ListedVersion | None:
@@ -140,15 +147,19 @@ async def _copy_missing(
         for newest, refusal in (await _find_unreadable(bucket, key, missing[-1:])).items():
             bucket.report(f"{_NEWEST_UNREADABLE} {refusal}", key, newest)
             return None
-    keeps_order = bucket.has_order_keys and may_keep_order(originals, copies)
     old_null = next((copy for copy in copies if copy.version_id == NULL), None)
     current = copies[-1] if copies else None
+    placed = deque(placed_ids(missing, current) if bucket.has_order_keys else ())
     replaced = None
     for original in missing:
         # As without versioning, new data replaces old data, but only --delete carries a deletion over.
         replaces = bucket.is_suspended and _is_null_object(original) and old_null is not None
-        kept_id = original.version_id if keeps_order else ""
-        if bucket.takes_ids and not (keeps_order or replaces):
+        if replaces:
+            placed.clear()  # this write gets a new order key, which the newer versions must follow
+        kept_id = ""
+        if placed:
+            kept_id = placed.popleft()
+        elif bucket.takes_ids and not replaces:
             kept_id = portable_id(original, is_suspended=bucket.is_suspended)
         try:
             await _copy(bucket, key, original, current, kept_id)
@@ -160,6 +171,9 @@ async def _copy_missing(
             bucket.report(f"{_OUTDATED} {refusal}" if is_outdated else refusal, key, original)
         else:
             current = original
+            await report_grants(bucket, key, original)
+            if bucket.has_order_keys and not (replaces or kept_id.startswith(original.version_id)):
+                bucket.report(_NEW_ID, key, original, is_loss=False)
             if replaces:
                 replaced = old_null
     return replaced

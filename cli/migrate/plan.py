@@ -8,6 +8,7 @@ import re
 import uuid
 from collections import defaultdict, deque
 from collections.abc import Sequence
+from itertools import pairwise
 
 import msgspec
 
@@ -107,15 +108,23 @@ def _shape_of(version: ListedVersion) -> _Shape:
     return version.second, version.size, version.is_marker
 
 
-def may_keep_order(source: Sequence[ListedVersion], target: Sequence[ListedVersion]) -> bool:
-    """Returns whether the versions of a key in another storectl cluster can keep their order keys, which are their ids.
+def placed_ids(missing: Sequence[ListedVersion], current: ListedVersion | None) -> list[str]:
+    """Returns the values of IMPORTED_VERSION with which versions of another storectl keep their ids and order keys.
 
-    A version with a new order key would end up above them, and a listing does not show the order key of the null
-    version, or of one with a UUID.
+    The list is empty unless all order keys are known, and put the versions above the target's `current` one.
     """
-    ids = {version.version_id for version in source}
-    shows_order = all(re.fullmatch(ORDER_PATTERN, version_id) for version_id in ids)
-    return shows_order and all(copy.version_id in ids for copy in target)
+    orders = [_order_key_of(version) for version in ([current] if current else []) + [*missing]]
+    if not all(orders) or any(lower >= upper for lower, upper in pairwise(orders)):
+        return []
+    return [
+        f"{version.version_id}:{version.order_key}" if version.order_key else version.version_id
+        for version in missing
+    ]
+
+
+def _order_key_of(version: ListedVersion) -> str:
+    is_own_id = re.fullmatch(ORDER_PATTERN, version.version_id)
+    return version.version_id if is_own_id else version.order_key
 
 
 def portable_id(version: ListedVersion, *, is_suspended: bool) -> str:

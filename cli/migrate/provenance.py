@@ -11,6 +11,8 @@ import msgspec
 from s3.protocol.xml import Element
 
 _CREATED = "created"
+# The field of a Provenance that marks a backup. In hexadecimal, bit n says that lifecycle rule n is paused.
+BACKUP = "backup"
 
 
 class Provenance(msgspec.Struct, frozen=True):
@@ -45,6 +47,7 @@ class BucketBirth(msgspec.Struct, frozen=True):
 
     created_ms: int = 0
     is_reliable: bool = False
+    is_backup: bool = False  # --whole-store has created it as part of a backup
 
 
 def judge_source(source: BucketBirth, recorded_ms: int, target_ms: int) -> bool | None:

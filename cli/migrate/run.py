@@ -142,12 +142,12 @@ async def migrate_store(
 
 
 async def copy_whole_store(
-    run: Migration, source: RemoteS3, *, skips_connections: bool
+    run: Migration, source: RemoteS3, buckets: Sequence[str], *, skips_connections: bool
 ) -> Interruption | None:
-    """Backs up or restores a store, and fills the report. `source` is the server of `run.source`."""
+    """Copies a store, or restores `buckets`, and fills the report. `source` is the server of `run.source`."""
     async with aclosing(run.source), aclosing(run.target):
         try:
-            copy = await plan_store_copy(run, source, skips_connections=skips_connections)
+            copy = await plan_store_copy(run, source, buckets, skips_connections=skips_connections)
         except RemoteError as error:
             return Interruption(str(error), _exit_status(error))
         except ConfigError as error:

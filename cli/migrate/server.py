@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
+from typing import NamedTuple
 
 import attrs
 import msgspec
@@ -10,7 +11,7 @@ import msgspec
 from cli.migrate.cross_check import CheckedListing, find_versions
 from cli.migrate.minio.detection import is_minio
 from cli.migrate.plan import portable_id
-from cli.migrate.provenance import BucketBirth
+from cli.migrate.provenance import BACKUP, BucketBirth, Provenance
 from cli.migrate.report import Finding
 from cli.migrate.source import MigrationSource, OriginalVersion, SourceListing
 from ext.minio.values import MinioQuota
@@ -23,7 +24,13 @@ from ext.remotes.attributes import (
     tags_of_tagging,
 )
 from ext.remotes.listing import KeyListing, ListedVersion
-from s3.objects.imports import CREATED_HEADER, OTHER_ACCOUNTS, SLASHES_HEADER, TAKES_IMPORTS
+from s3.objects.imports import (
+    CREATED_HEADER,
+    OTHER_ACCOUNTS,
+    PROVENANCE_HEADER,
+    SLASHES_HEADER,
+    TAKES_IMPORTS,
+)
 from s3.objects.lock import Lock
 from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteRequest, RemoteResponse, RemoteS3, with_retries
@@ -44,6 +51,14 @@ _OTHER_ACCOUNTS = (
 ONE_ACCOUNT = "Only the buckets of this key's account were examined. Other accounts may have more."
 
 
+class _ListedBucket(NamedTuple):
+    """The response to HeadBucket and the versioning of a bucket, as they were when its listing began."""
+
+    name: str
+    headers: Mapping[str, str]
+    versioning: Element | None
+
+
 class ServerSource(MigrationSource):
     """Any S3 server."""
 
@@ -52,6 +67,7 @@ class ServerSource(MigrationSource):
         self.access_key = server.access_key
         self._tag_counts = _TagCounts()
         self._creation_dates: dict[str, str] = {}  # from the last ListBuckets
+        self._listed: _ListedBucket | None = None
 
     async def aclose(self) -> None:
         """Closes the idle connections."""
@@ -87,7 +103,10 @@ class ServerSource(MigrationSource):
         """Asks a storectl, and otherwise uses what `bucket_names` has read."""
         headers = await self._head_bucket(bucket)
         if (created := headers.get(CREATED_HEADER, "")).isdecimal():
-            return BucketBirth(int(created), is_reliable=True)
+            recorded = Provenance.parse(headers.get(PROVENANCE_HEADER, "")) or Provenance()
+            return BucketBirth(
+                int(created), is_reliable=True, is_backup=BACKUP in recorded.settings
+            )
         with suppress(ValueError):
             created_ms = max(0, date_ms(self._creation_dates.get(bucket, "")))
             return BucketBirth(created_ms, is_reliable=is_minio or TAKES_IMPORTS in headers)
@@ -116,6 +135,8 @@ class ServerSource(MigrationSource):
         return first is not None and first.key.startswith("/")
 
     async def _head_bucket(self, bucket: str) -> Mapping[str, str]:
+        if self._listed is not None and self._listed.name == bucket:
+            return self._listed.headers
         try:
             headers, _ = await with_retries(
                 partial(self._server.call, RemoteRequest("HEAD", bucket))
@@ -128,6 +149,8 @@ class ServerSource(MigrationSource):
 
     async def setting(self, bucket: str, name: str) -> Element | None:
         """Takes a sub-resource that the server does not know for an absent one."""
+        if name == "versioning" and self._listed is not None and self._listed.name == bucket:
+            return self._listed.versioning
         request = RemoteRequest("GET", bucket, query={name: ""})
         try:
             _, body = await with_retries(partial(self._server.call, request))
@@ -160,9 +183,11 @@ class ServerSource(MigrationSource):
 
     async def listing(self, bucket: str, report: Callable[[Finding], None], /) -> SourceListing:
         """Checks the listing of versions against that of objects."""
-        await self._head_bucket(bucket)  # it shows whether the server is storectl
-        is_versioned = await self.setting(bucket, "versioning") is not None
-        return CheckedListing(self._server, bucket, report, is_versioned)
+        self._listed = None
+        headers = await self._head_bucket(bucket)  # it shows whether the server is storectl
+        versioning = await self.setting(bucket, "versioning")
+        self._listed = _ListedBucket(bucket, headers, versioning)
+        return CheckedListing(self._server, bucket, report, versioning is not None)
 
     async def unchecked_listing(self, bucket: str, /) -> SourceListing:
         """Lists only the versions."""
@@ -294,8 +319,24 @@ class _Original(OriginalVersion):
             # MinIO refuses if the numbers of the parts have gaps, or a part is empty.
             if error.is_transient:
                 raise
+            if len(sizes) == count - 1:
+                sizes.append(0)
         is_whole = len(sizes) == count and sum(sizes) == self._version.size
-        return sizes if is_whole and all(sizes) else []
+        return sizes if is_whole and all(sizes[:-1]) else []
+
+    async def acl(self) -> Element:
+        """A server that does not know the sub-resource may send the object, and is recognized by its ETag."""
+        request = RemoteRequest("GET", self._bucket, self._key, {"acl": "", **self._version.query})
+        try:
+            async with self._server.open(request) as response:
+                if "etag" in response.headers and self._version.has_etag(response.headers["etag"]):
+                    return Element("")
+                body = await self._server.read(response.body)
+        except RemoteError as error:
+            if error.status not in {405, 501}:
+                raise
+            return Element("")
+        return self._server.parse(body) if body.strip() else Element("")
 
     async def verify(self) -> None:
         """Does nothing, because a server checks what it sends."""

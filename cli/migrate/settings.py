@@ -1,7 +1,9 @@
 """Creates a bucket in the target, and carries its settings over."""
 
+from collections.abc import Awaitable, Callable
 from functools import partial
 
+from cli.migrate.acls import examine_acls
 from cli.migrate.attributes import portable_key_id
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.provenance import Provenance, setting_digest, weakens_lock
@@ -25,12 +27,15 @@ _SETTINGS = (
     "replication",
     "website",
     "logging",
+    "ownershipControls",
     "publicAccessBlock",
     "policy",
 )
 # These name targets or roles of the source, which mean nothing here.
 _NOT_PORTABLE = frozenset({"notification", "replication", "logging"})
-_DELETABLE = frozenset({"encryption", "tagging", "cors", "lifecycle", "website", "policy"})
+_DELETABLE = frozenset(
+    {"encryption", "tagging", "cors", "lifecycle", "website", "ownershipControls", "policy"}
+)
 _GRANTING_OR_EXPIRING = frozenset({"cors", "lifecycle", "website", "policy"})
 _BLOCK = "publicAccessBlock"
 _CHANGED = (
@@ -38,7 +43,6 @@ _CHANGED = (
     "replaces it."
 )
 _STRICTER = "This setting is stricter in the target, and stays so. --delete replaces it."
-_PUBLIC_GROUPS = ("/AllUsers", "/AuthenticatedUsers")
 _IDS_CHANGE = (
     "The target has not finished its upgrade, so null versions and the versions of MinIO get new ids. To keep them, "
     "run `storectl cluster upgrade` there first, and migrate into an empty bucket."
@@ -68,6 +72,12 @@ def report_unlike_minio(run: Migration) -> None:
         _report(run, "", "keys of every bucket", _MAY_BE_UNLISTED, is_loss=False)
 
 
+async def prepare_migration(bucket: BucketMigration) -> None:
+    """Prepares a bucket for a run that copies only what S3 can express. Raises RemoteError."""
+    await prepare_bucket(bucket)
+    await _attempt(bucket, "acl", partial(examine_acls, bucket))
+
+
 async def prepare_bucket(bucket: BucketMigration) -> None:
     """Creates a bucket if necessary, and sets versioning and Object Lock as its versions need. Raises RemoteError.
 
@@ -78,7 +88,7 @@ async def prepare_bucket(bucket: BucketMigration) -> None:
     wanted = await _versioning(run.source, name)
     lock = await run.source.setting(name, "object-lock")
     has_lock = lock is not None and lock.get("ObjectLockEnabled") == "Enabled"
-    if not run.is_dry_run:
+    if not (run.is_dry_run or bucket.is_known):
         slashes = {SLASHES_HEADER: "keep"} if await run.source.keeps_slashes(name) else {}
         try:
             await _call(run.target, RemoteRequest("PUT", name, headers=slashes))
@@ -99,7 +109,9 @@ async def prepare_bucket(bucket: BucketMigration) -> None:
 async def _prepare_versioning(bucket: BucketMigration, status: str, wanted: str) -> None:
     run = bucket.run
     name = bucket.name
-    headers, _ = await with_retries(partial(run.target.call, RemoteRequest("HEAD", name)))
+    headers = bucket.target_headers
+    if bucket.is_new:
+        headers, _ = await with_retries(partial(run.target.call, RemoteRequest("HEAD", name)))
     bucket.takes_ids = takes_ids(headers)
     if not bucket.takes_ids:
         _report(run, name, "versioning", _IDS_CHANGE, is_loss=False)
@@ -119,21 +131,23 @@ async def _prepare_versioning(bucket: BucketMigration, status: str, wanted: str)
 async def copy_settings(bucket: BucketMigration) -> None:
     """Copies the settings of a bucket, and reports those that fail. Raises RemoteError if a server is down."""
     run = bucket.run
-    name = bucket.name
-    steps = {
-        "versioning": partial(copy_versioning, bucket),
-        "acl": partial(_check_acl, run, name),
-    }
+    steps = {"versioning": partial(copy_versioning, bucket)}
     steps |= {setting: partial(_copy_setting, bucket, setting) for setting in _SETTINGS}
     if run.is_from_minio:
-        steps[_BLOCK] = partial(_ignore_public_acls, run, name)
+        steps[_BLOCK] = partial(_ignore_public_acls, run, bucket.name)
     for setting, step in steps.items():
-        try:
-            await step()
-        except RemoteError as error:
-            if error.is_general:
-                raise
-            _report(run, name, setting, f"This setting was not copied. {error}")
+        await _attempt(bucket, setting, step)
+
+
+async def _attempt(
+    bucket: BucketMigration, setting: str, step: Callable[[], Awaitable[None]]
+) -> None:
+    try:
+        await step()
+    except RemoteError as error:
+        if error.is_general:
+            raise
+        _report(bucket.run, bucket.name, setting, f"This setting was not copied. {error}")
 
 
 async def copy_versioning(bucket: BucketMigration) -> None:
@@ -149,14 +163,6 @@ async def copy_versioning(bucket: BucketMigration) -> None:
     if versioning.all("ExcludedPrefixes") or versioning.get("ExcludeFolders") == "true":
         reason = "Prefixes cannot be excluded from versioning here. Use a lifecycle rule for their old versions."
         _report(run, name, "versioning", reason)
-
-
-async def _check_acl(run: Migration, name: str) -> None:
-    acl = await run.source.setting(name, "acl") or Element("")
-    grantees = [grant.child("Grantee") for grant in acl.child("AccessControlList").all("Grant")]
-    is_public = any((grantee.get("URI") or "").endswith(_PUBLIC_GROUPS) for grantee in grantees)
-    if len(grantees) > 1 or is_public:
-        _report(run, name, "acl", "ACLs are not copied. Grant the same access by a bucket policy.")
 
 
 async def _copy_setting(bucket: BucketMigration, setting: str) -> None:

@@ -45,6 +45,10 @@ class OriginalVersion(abc.ABC):
     async def verify(self) -> None:
         """Checks the data by the source's own checksums. It is called where the ETag has not confirmed the data."""
 
+    async def acl(self) -> Element:
+        """Returns the AccessControlPolicy, which is empty if the source has none."""
+        return Element("")
+
     async def probe(self) -> None:
         """Raises the error that a copy would meet if the source refuses to send the data."""
         await self.verify()
@@ -68,7 +72,7 @@ class MigrationSource(abc.ABC):
         return None
 
     async def birth(self, _bucket: str, /, *, is_minio: bool) -> BucketBirth:
-        """Returns when a bucket was created."""
+        """Returns when a bucket was created, and whether it is part of a backup."""
         return BucketBirth()
 
     @abc.abstractmethod

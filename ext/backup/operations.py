@@ -10,7 +10,7 @@ from cluster.access.registers import list_names, list_records
 from cluster.admin.api import backup as api
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError
-from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
 from cluster.objects.model import Quota, VersionPosition, version_of_text, version_text
 from ext.backup.identities import export_page, import_page, recipient_of
 from ext.backup.settings import with_portable_part
@@ -30,7 +30,10 @@ async def _describe_store(
     directory = context.node.directory
     registers = directory.editor.registers
     quotas = []
-    for account in [DEFAULT_ACCOUNT, *(account.name for account in await directory.accounts())]:
+    owner_ids = {DEFAULT_ACCOUNT: DEFAULT_ACCOUNT}
+    for record in await directory.accounts():
+        owner_ids[record.name] = principal_id(record.name, record.account_id)
+    for account in owner_ids:
         ledger = await context.node.store.context.quotas.read(account)
         for user, quota in [("", ledger.quota), *ledger.users.items()]:
             if quota:
@@ -38,6 +41,7 @@ async def _describe_store(
     registries = await list_records(registers, REGISTRIES, RegistryEntries)
     return api.StoreDescription(
         recipient=recipient_of(directory.editor.vault),
+        owner_ids=list(owner_ids.values()),
         quotas=quotas,
         connections=[
             f"{registry.kind} {entry.name}" for registry in registries for entry in registry.entries
@@ -96,8 +100,7 @@ async def _import_settings(context: AdminContext, request: api.ImportBucketSetti
         wanted = decode_settings(request.settings)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise ConfigError(f"the settings cannot be read: {error}") from error
-    now = store.context.runtime.wall_ms() / 1000
-    change = change_settings(lambda own: with_portable_part(own, wanted, now))
+    change = change_settings(lambda own: with_portable_part(own, wanted))
     await store.change_bucket(await store.get_bucket(request.bucket), change)
 
 

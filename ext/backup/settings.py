@@ -2,14 +2,12 @@
 
 from msgspec.structs import replace
 
-from s3.buckets.history import with_lifecycle
-from s3.buckets.lifecycle import DAY_SECONDS
 from s3.buckets.settings import BucketSettings
 from s3.objects.lock import LockDefaults
 
 # The names of ExtensionSettings. All others connect a bucket to another system, or are unknown here.
-_PORTABLE = frozenset({"website", "provenance"})
-_OF_THE_STORE = frozenset({"history", "leading-slashes"})
+_PORTABLE = frozenset({"website", "provenance", "history"})
+_OF_THE_STORE = frozenset({"leading-slashes"})
 
 
 def portable_part(settings: BucketSettings) -> BucketSettings:
@@ -19,9 +17,8 @@ def portable_part(settings: BucketSettings) -> BucketSettings:
     return replace(settings, owner_id="", location="", lock=lock, extensions=extensions)
 
 
-def with_portable_part(own: BucketSettings, wanted: BucketSettings, now: float) -> BucketSettings:
-    """Returns the settings of a bucket with those from another store. `now` is in seconds since 1970."""
-    own = with_lifecycle(own, wanted.lifecycle, now, DAY_SECONDS)
+def with_portable_part(own: BucketSettings, wanted: BucketSettings) -> BucketSettings:
+    """Returns the settings of a bucket with those from another store."""
     kept = {name: value for name, value in own.extensions.items() if name not in _PORTABLE}
     return replace(
         wanted,

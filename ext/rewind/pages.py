@@ -69,8 +69,8 @@ class Rewinder:
         notes = ["Versions that were deleted by their id leave no trace, and cannot be restored."]
         if self.point.precedes_bucket:
             notes.append(
-                "That time precedes the migration of this bucket. What the other store had removed, and the former "
-                "tags of its versions, are unknown here."
+                "That time precedes the copying of this bucket. Unless it was restored from a backup, what the other "
+                "store had removed is unknown here."
             )
         lock = settings.lock
         if lock.mode:

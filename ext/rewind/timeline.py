@@ -134,7 +134,9 @@ def explain_impossible(point: PointInTime, prefix: str) -> str:
     if point.to_ms > point.now_ms:
         return f"{utc_text(point.to_ms)} is in the future: it is {utc_text(point.now_ms)} now"
     versioned_ms = history_of(settings_of(bucket)).versioned_ms
-    if point.to_ms < versioned_ms and not point.precedes_bucket:
+    # A migration enables versioning as it creates the bucket, which says nothing about the versions that it brings.
+    is_from_creation = 0 <= versioned_ms - bucket.created_ms <= MAX_SKEW_MS
+    if point.to_ms < versioned_ms and not (point.precedes_bucket and is_from_creation):
         return f"bucket {bucket.name} has kept versions only since {utc_text(versioned_ms)}. Choose a later time"
     # A rule that spares some versions of each key leaves evidence, so it is judged key by key.
     in_the_way = [

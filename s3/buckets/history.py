@@ -77,6 +77,28 @@ def with_lifecycle(
     return _HISTORY.set_to(replace(history, former=former))(changed)
 
 
+def history_for_copy(settings: BucketSettings, created_ms: int, now: float) -> BucketHistory:
+    """Returns the history of a copy that has the versions of a bucket as they are now, but not its lifecycle rules.
+
+    `created_ms` is when the bucket began empty, or 0 if it may have older versions from another store.
+    """
+    history = history_of(settings)
+    day_ms = int(DAY_SECONDS) * 1000
+    # The horizons are rounded up to days, so that a repeated copy finds the same ones.
+    present = [
+        replace(horizon, time_ms=-(-horizon.time_ms // day_ms) * day_ms)
+        for horizon in _horizons_of(settings.lifecycle, settings, now, DAY_SECONDS)
+    ]
+    return BucketHistory(
+        max(history.versioned_ms, created_ms), _merge_horizons([*history.former, *present])
+    )
+
+
+def with_history(settings: BucketSettings, history: BucketHistory) -> BucketSettings:
+    """Returns the settings with the history of another bucket, whose versions have replaced those of this one."""
+    return _HISTORY.set_to(history)(settings)
+
+
 def _horizons_of(
     rules: Iterable[LifecycleRule], settings: BucketSettings, now: float, day_seconds: float
 ) -> Iterator[Horizon]:

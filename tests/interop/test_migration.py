@@ -76,6 +76,7 @@ def test_an_empty_last_part_is_not_mistaken_for_corruption(servers):
         put_parts(old, "streamed", "key", [5 << 20, 0])
         assert subjects(migrate(minio, node)) == OF_EVERY_MIGRATION
         assert snapshot(new, "streamed") == snapshot(old, "streamed")
+        assert new.head_object(Bucket="streamed", Key="key", PartNumber=1)["PartsCount"] == 2
 
 
 @pytest.mark.parametrize("is_versioned", [False, True])

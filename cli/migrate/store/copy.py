@@ -1,6 +1,6 @@
 """Makes one store equal to another: its identities first, then each bucket as its owner, and the quotas last."""
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from typing import get_args
 
@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from cli.migrate.buckets import SURPLUS_BUCKET, migrate_bucket
 from cli.migrate.context import BucketMigration, Migration
+from cli.migrate.provenance import Provenance
 from cli.migrate.report import Finding
 from cli.migrate.settings import copy_versioning, prepare_bucket
 from cli.migrate.store.access import copy_access
@@ -17,15 +18,18 @@ from cli.migrate.store.limits import StoreLimits
 from cli.migrate.store.plan import (
     is_backup,
     is_being_restored,
+    is_copy_of,
     judge_store,
     plan_provenance,
     plan_settings,
+    without_lifted_denials,
     without_outdated_defaults,
 )
 from cluster.admin.api import backup as api
 from cluster.admin.api.buckets import SetBucketDedup
 from cluster.base.errors import ConfigError
 from ext.backup.settings import list_connections, portable_part
+from s3.buckets.encryption import BucketEncryption
 from s3.buckets.settings import BucketSettings, decode_settings, encode_settings
 from s3.remote import RemoteError, RemoteS3
 
@@ -41,6 +45,15 @@ _OTHER_OWNER = (
 _HALF_RESTORED = (
     "The restore of this bucket has not ended, so it is not copied over its backup. Repeat the restore. If an object "
     "cannot be restored, delete it from the backup first."
+)
+_NO_BACKUP = "The source has no backup of this bucket. With BUCKET, --whole-store only restores."
+_NO_ACCOUNT = (
+    "The target does not have the account of this bucket, or only a later one of the same name. Restore the whole "
+    "store, or copy the objects with an S3 client."
+)
+_IN_USE = (
+    "The target has objects in this bucket, so nothing was changed. With --accept-source, the backup replaces them, "
+    "and what was written since is deleted."
 )
 _CONNECTION = (
     "Connections to other systems are not copied, because both stores would then act on them. Keep them in a "
@@ -66,15 +79,22 @@ class StoreCopy:
     _target: StoreSide
     _limits: StoreLimits
     _skips_connections: bool
+    _chosen: Sequence[str]  # the buckets to restore, or none for the whole store
     _copied: set[str] = attrs.field(factory=set)  # the buckets that were accepted
 
     @property
     def names(self) -> list[str]:
-        """The names of the buckets of all accounts."""
-        return list(self._source.buckets)
+        """The names of the buckets to copy."""
+        return list(self._chosen or self._source.buckets)
 
     async def run(self) -> None:
         """Copies everything, and reports what fails. Raises RemoteError if a server cannot be reached."""
+        if not self._chosen:
+            await self._copy_store()
+        for name in self._chosen:
+            await self._restore_alone(name)
+
+    async def _copy_store(self) -> None:
         report = self._run.report
         self._report_connections("", self._source.description.connections)
         if self._source.description.tokens:
@@ -87,17 +107,54 @@ class StoreCopy:
         async with self._reporting("encryption keys"):
             await self._limits.copy_encryption_keys()
         run = attrs.evolve(self._run, lift_quotas=self._limits.lift_quotas)
-        for name, original in self._source.buckets.items():
-            if is_being_restored(original):
-                report.add(Finding(is_loss=True, reason=_HALF_RESTORED, bucket=name))
-            elif self._target.buckets.get(name, original).owner_id == original.owner_id:
-                await migrate_bucket(run, name, self._prepare_bucket, self._finish_bucket)
-            else:
-                report.add(Finding(is_loss=True, reason=_OTHER_OWNER, bucket=name))
+        for name in self._source.buckets:
+            await self._copy_bucket(run, name)
         async with self._reporting("quotas"):
             await self._limits.copy_quotas(self._copied)
         for name in sorted(self._target.buckets.keys() - self._source.buckets.keys()):
             report.add(Finding(is_loss=True, reason=SURPLUS_BUCKET, bucket=name))
+
+    async def _restore_alone(self, name: str) -> None:
+        """Restores a bucket, and leaves the identities, their quotas and the encryption keys as they are."""
+        original = self._source.buckets.get(name)
+        copy = self._target.buckets.get(name)
+        is_in_use = copy is not None and not (copy.is_empty or is_being_restored(copy))
+        if original is None or not is_backup(original):
+            refusal = _NO_BACKUP
+        elif original.owner_id not in self._target.description.owner_ids:
+            refusal = _NO_ACCOUNT
+        elif is_in_use and not self._run.accepts_source:
+            refusal = _IN_USE
+        else:
+            await self._copy_bucket(self._run, name)
+            if name in self._copied:
+                async with self._reporting("quotas"):
+                    await self._limits.copy_bucket_quota(name)
+            return
+        self._run.report.add(Finding(is_loss=True, reason=refusal, bucket=name))
+
+    async def _copy_bucket(self, run: Migration, name: str) -> None:
+        original = self._source.buckets[name]
+        copy = self._target.buckets.get(name)
+        if is_being_restored(original):
+            run.report.add(Finding(is_loss=True, reason=_HALF_RESTORED, bucket=name))
+        elif copy is not None and copy.owner_id != original.owner_id:
+            run.report.add(Finding(is_loss=True, reason=_OTHER_OWNER, bucket=name))
+        else:
+            if copy is not None and (run.accepts_source or is_copy_of(copy, original)):
+                async with self._reporting(f"settings of {name}"):
+                    await self._clear_the_way(name)
+            await migrate_bucket(run, name, self._prepare_bucket, self._finish_bucket)
+
+    async def _clear_the_way(self, name: str) -> None:
+        """Removes the settings that the source no longer has, if they would refuse or alter the copies."""
+        actual = await _read_settings(self._target, name)
+        if not (actual.policy or actual.lock.mode or actual.encryption != BucketEncryption()):
+            return
+        wanted = await _read_settings(self._source, name)
+        interim = without_lifted_denials(without_outdated_defaults(actual, wanted), wanted)
+        if interim != actual:
+            await self._limits.change(api.ImportBucketSettings(name, encode_settings(interim)))
 
     async def _copy_identities(self, kind: api.IdentityKind) -> None:
         report = self._run.report
@@ -114,13 +171,15 @@ class StoreCopy:
         dedup = self._source.buckets[name].dedup
         if dedup != (copy is not None and copy.dedup):
             await self._limits.change(SetBucketDedup(name, enabled=dedup))
-        if bucket.stored_provenance is None:
-            bucket.provenance = plan_provenance(self._source.buckets[name])
-        if not bucket.is_new:
-            actual = await _read_settings(self._target, name)
-            interim = without_outdated_defaults(actual, await _read_settings(self._source, name))
-            if interim != actual:
-                await self._limits.change(api.ImportBucketSettings(name, encode_settings(interim)))
+        if bucket.stored_provenance is None or self._chosen:
+            bucket.provenance = self._unfinished_provenance(name)
+        if self._chosen:
+            await self._limits.lift_bucket_quota(name)
+        if not (bucket.is_new or bucket.is_known or self._run.accepts_source):
+            await self._clear_the_way(name)  # only now is it known to be a copy
+
+    def _unfinished_provenance(self, name: str) -> Provenance:
+        return plan_provenance(self._source.buckets[name], is_alone=bool(self._chosen))
 
     async def _finish_bucket(self, bucket: BucketMigration) -> None:
         """Copies the settings of a bucket whose versions have been copied, and then the ACLs of those."""
@@ -128,8 +187,10 @@ class StoreCopy:
         outline = self._source.buckets[name]
         original = await _read_settings(self._source, name)
         self._report_connections(name, list_connections(original))
+        is_whole = not (bucket.has_gaps or bucket.has_failed_keys)
+        unfinished = None if is_whole else self._unfinished_provenance(name)
         wanted = plan_settings(
-            original, outline.created_ms, is_whole=not (bucket.has_gaps or bucket.has_failed_keys)
+            original, outline.created_ms, self._source.server.now(), unfinished=unfinished
         )
         if wanted.lifecycle:
             reason = _RESUMED if is_backup(outline) else _PAUSED
@@ -166,9 +227,11 @@ class StoreCopy:
 
 
 async def plan_store_copy(
-    run: Migration, source_server: RemoteS3, *, skips_connections: bool
+    run: Migration, source_server: RemoteS3, buckets: Sequence[str], *, skips_connections: bool
 ) -> StoreCopy:
     """Examines both stores, and makes their clients act as the owner of each bucket. It changes neither store.
+
+    If `buckets` are named, only these are restored.
 
     Raises:
         ConfigError: The target must not be made equal to this source.
@@ -181,7 +244,7 @@ async def plan_store_copy(
             "SOURCE and TARGET have the same master key, so they are one store, or one is a copy of the other's "
             "files. Form a new store as TARGET"
         )
-    if not (run.accepts_source or await _may_overwrite(source, target)):
+    if not (buckets or run.accepts_source or await _may_overwrite(source, target)):
         raise ConfigError(_OTHER_STORE)
     owners = {
         name: f"{bucket.owner_id} {bucket.creator}".strip()
@@ -189,7 +252,9 @@ async def plan_store_copy(
     }
     source.server.owners = owners
     target.server.owners = owners
-    return StoreCopy(run, source, target, StoreLimits(run, source, target), skips_connections)
+    return StoreCopy(
+        run, source, target, StoreLimits(run, source, target), skips_connections, buckets
+    )
 
 
 async def _may_overwrite(source: StoreSide, target: StoreSide) -> bool:

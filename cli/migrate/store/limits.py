@@ -3,6 +3,7 @@
 from typing import Any, NamedTuple
 
 import attrs
+import trio
 
 from cli.migrate.context import Migration
 from cli.migrate.report import Finding
@@ -50,10 +51,12 @@ class StoreLimits:
     _run: Migration
     _source: StoreSide
     _target: StoreSide
-    _quotas: dict[_Holder, Quota] = attrs.field(init=False)  # those that the target has now
+    # Those that the target has now. After a request that has failed, a quota is unknown, which is None.
+    _quotas: dict[_Holder, Quota | None] = attrs.field(init=False)
+    _lock: trio.Lock = attrs.field(init=False, factory=trio.Lock)
 
     def __attrs_post_init__(self) -> None:
-        self._quotas = _quotas_of(self._target)
+        self._quotas = {**_quotas_of(self._target)}
 
     async def remove_surplus_quotas(self) -> None:
         """Call it before identities are removed, because a later namesake would inherit their quotas."""
@@ -65,9 +68,13 @@ class StoreLimits:
         """Removes the quotas that apply to a bucket until `copy_quotas`. The source may hold more than they allow."""
         bucket = self._source.buckets[name]
         account = principal_name(bucket.owner_id)
-        await self._set_quota(_Holder(bucket=name), Quota())
+        await self.lift_bucket_quota(name)
         await self._set_quota(_Holder(account=account), Quota())
         await self._set_quota(_Holder(account=account, user=bucket.creator), Quota())
+
+    async def lift_bucket_quota(self, name: str) -> None:
+        """Removes the quota of a bucket until `copy_bucket_quota`."""
+        await self._set_quota(_Holder(bucket=name), Quota())
 
     async def copy_quotas(self, buckets: set[str]) -> None:
         """Sets the quotas of all accounts and users, and of these buckets."""
@@ -75,16 +82,25 @@ class StoreLimits:
             if not holder.bucket or holder.bucket in buckets:
                 await self._set_quota(holder, quota)
 
+    async def copy_bucket_quota(self, name: str) -> None:
+        """Sets the quota of a bucket."""
+        original = self._source.buckets[name]
+        await self._set_quota(
+            _Holder(bucket=name), Quota(original.quota_bytes, original.quota_objects)
+        )
+
     async def _set_quota(self, holder: _Holder, quota: Quota) -> None:
-        if self._quotas.get(holder, Quota()) == quota:
-            return
-        self._quotas[holder] = quota
-        if holder.bucket:
-            await self.change(SetBucketQuota(holder.bucket, quota.bytes, quota.objects))
-        elif holder.user:
-            await self.change(SetUserQuota(holder.user, quota.bytes, quota.objects))
-        else:
-            await self.change(SetAccountQuota(holder.account, quota.bytes, quota.objects))
+        async with self._lock:
+            if self._quotas.get(holder, Quota()) == quota:
+                return
+            self._quotas[holder] = None
+            if holder.bucket:
+                await self.change(SetBucketQuota(holder.bucket, quota.bytes, quota.objects))
+            elif holder.user:
+                await self.change(SetUserQuota(holder.user, quota.bytes, quota.objects))
+            else:
+                await self.change(SetAccountQuota(holder.account, quota.bytes, quota.objects))
+            self._quotas[holder] = quota
 
     async def copy_encryption_keys(self) -> None:
         """Gives the target keys of the same names and states, with secrets of its own."""

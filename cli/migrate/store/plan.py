@@ -1,22 +1,26 @@
 """Decides whether a store may be overwritten, and which settings its buckets get. There is no I/O here."""
 
+import json
 import re
 from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from cli.migrate.provenance import Provenance
+from cli.migrate.provenance import BACKUP, Provenance
 from cluster.admin.api.backup import BucketOutline
 from ext.backup.settings import portable_part
 from s3.buckets.encryption import BucketEncryption
+from s3.buckets.history import history_for_copy, with_history
 from s3.buckets.lifecycle import LifecycleRule
 from s3.buckets.settings import BucketSettings
 from s3.objects.lock import LockDefaults
 from s3.ops.provenance import PROVENANCE_SETTING, StoredProvenance
 
-# The field of a Provenance that marks a backup. In hexadecimal, bit n says that lifecycle rule n is paused.
-_BACKUP = "backup"
-_RESTORING = "restoring"  # the field that marks a bucket until its restore has ended
+_RESTORING = (
+    "restoring"  # the field of a Provenance that marks a bucket until its restore has ended
+)
+_WITH_STORE = "1"
+_ALONE = "alone"  # such a bucket does not show that the rest of its store may be overwritten
 
 
 def judge_store(
@@ -27,17 +31,26 @@ def judge_store(
     Once a store has been restored, it is an original that applications change, and no longer a copy of its backup.
     """
     for name in source.keys() & target.keys():
-        recorded = Provenance.parse(target[name].provenance)
-        if recorded is None or recorded.created_ms != source[name].created_ms:
+        if not is_copy_of(target[name], source[name]):
             continue
-        if is_being_restored(target[name]) or not is_backup(source[name]):
+        is_resumed = _provenance_of(target[name]).settings.get(_RESTORING) == _WITH_STORE
+        if is_resumed or not is_backup(source[name]):
             return True
     return None if all(bucket.is_empty for bucket in target.values()) else False
 
 
+def is_copy_of(copy: BucketOutline, original: BucketOutline) -> bool:
+    """Returns whether an earlier run has copied one bucket into the other."""
+    return _provenance_of(copy).created_ms == original.created_ms
+
+
+def _provenance_of(bucket: BucketOutline) -> Provenance:
+    return Provenance.parse(bucket.provenance) or Provenance()
+
+
 def is_being_restored(bucket: BucketOutline) -> bool:
     """Returns whether a restore of a bucket has begun, and has not copied all of it."""
-    return _RESTORING in (Provenance.parse(bucket.provenance) or Provenance()).settings
+    return _RESTORING in _provenance_of(bucket).settings
 
 
 def is_backup(bucket: BucketOutline) -> bool:
@@ -46,24 +59,25 @@ def is_backup(bucket: BucketOutline) -> bool:
 
 
 def _paused_rules(provenance: str) -> int | None:
-    bits = (Provenance.parse(provenance) or Provenance()).settings.get(_BACKUP, "")
+    bits = (Provenance.parse(provenance) or Provenance()).settings.get(BACKUP, "")
     return int(bits, 16) if re.fullmatch("[0-9a-f]+", bits) else None
 
 
-def plan_provenance(original: BucketOutline) -> Provenance:
-    """Returns the provenance of a new copy, which is a backup even if its settings never arrive."""
-    return Provenance(
-        original.created_ms, {_RESTORING: "1"} if is_backup(original) else {_BACKUP: "0"}
-    )
+def plan_provenance(original: BucketOutline, *, is_alone: bool) -> Provenance:
+    """Returns the provenance of an unfinished copy, which is a backup even if its settings never arrive."""
+    if not is_backup(original):
+        return Provenance(original.created_ms, {BACKUP: "0"})
+    return Provenance(original.created_ms, {_RESTORING: _ALONE if is_alone else _WITH_STORE})
 
 
 def plan_settings(
-    original: BucketSettings, created_ms: int, *, is_whole: bool = True
+    original: BucketSettings, created_ms: int, now: float, *, unfinished: Provenance | None = None
 ) -> BucketSettings:
     """Returns the settings for the copy of a bucket that was created at this time.
 
     A backup gets its lifecycle rules disabled, because it must lose only what its source has lost. Its provenance notes
-    which of them were enabled, and a restore enables those again. A restore ends only if the copy `is_whole`.
+    which of them were enabled, and a restore enables those again. A restore that has left something out keeps
+    the provenance `unfinished`. The copy also learns how far back it can be rewound. `now` is in seconds since 1970.
     """
     stored = PROVENANCE_SETTING.within(original)
     paused = None if stored is None else _paused_rules(stored.text)
@@ -72,15 +86,16 @@ def plan_settings(
             replace(rule, enabled=rule.enabled or bool(paused >> number & 1))
             for number, rule in enumerate(original.lifecycle)
         ]
-        provenance = Provenance(created_ms, {} if is_whole else {_RESTORING: "1"})
+        provenance = unfinished or Provenance(created_ms)
     else:
         rules = [
             rule for rule in map(_without_transitions, original.lifecycle) if _has_action(rule)
         ]
         paused = sum(rule.enabled << number for number, rule in enumerate(rules))
         rules = [replace(rule, enabled=False) for rule in rules]
-        provenance = Provenance(created_ms, {_BACKUP: f"{paused:x}"})
-    settings = replace(portable_part(original), lifecycle=tuple(rules))
+        provenance = Provenance(created_ms, {BACKUP: f"{paused:x}"})
+    history = history_for_copy(original, created_ms if stored is None else 0, now)
+    settings = with_history(replace(portable_part(original), lifecycle=tuple(rules)), history)
     return PROVENANCE_SETTING.set_to(StoredProvenance(provenance.encode()))(settings)
 
 
@@ -91,6 +106,24 @@ def without_outdated_defaults(actual: BucketSettings, wanted: BucketSettings) ->
     if actual.encryption != wanted.encryption:
         actual = replace(actual, encryption=BucketEncryption())
     return actual
+
+
+def without_lifted_denials(actual: BucketSettings, wanted: BucketSettings) -> BucketSettings:
+    """Takes the source's policy if that lacks a Deny of the target's, which could otherwise refuse the copying.
+
+    Any other change of the policy follows the versions, so that a new Deny does not keep the earlier ones out.
+    """
+    kept = _denials_of(wanted.policy)
+    if all(denial in kept for denial in _denials_of(actual.policy)):
+        return actual
+    return replace(actual, policy=wanted.policy, policy_ids=wanted.policy_ids)
+
+
+def _denials_of(policy: str) -> list[object]:
+    statements = json.loads(policy or "{}").get("Statement", [])
+    if isinstance(statements, dict):
+        statements = [statements]
+    return [statement for statement in statements if statement.get("Effect") == "Deny"]
 
 
 def _without_transitions(rule: LifecycleRule) -> LifecycleRule:

@@ -26,6 +26,7 @@ class StoreDescription(AdminResponse, frozen=True):
     """What a backup must know of a store, apart from its buckets and identities."""
 
     recipient: bytes  # the X25519 public key for which ImportIdentities needs its pages encrypted
+    owner_ids: list[str]  # of all accounts
     quotas: list[QuotaSetting]
     connections: list[str]  # to other systems, such as "remote archive"
     tokens: int  # the number of admin tokens

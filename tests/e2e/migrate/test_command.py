@@ -70,7 +70,7 @@ def test_everything_is_carried_over_and_a_second_run_catches_up(stores, tmp_path
     assert_equal(stores, *BUCKETS)
     rows = list(csv.reader((tmp_path / "ids.csv").read_text().splitlines()))
     assert len(rows) == 18  # all but the two null versions
-    assert {row[2] == row[3] for row in rows if row[0] == "locked"} == {True}
+    assert {row[2] == row[3] for row in rows if row[2] != "null"} == {True}
     for bucket, key, *ids in [row for row in rows if row[0] == "locked"]:
         pairs = zip((old, new), ids, strict=True)
         assert (
@@ -93,6 +93,42 @@ def test_everything_is_carried_over_and_a_second_run_catches_up(stores, tmp_path
     assert set(findings(report)) == {(False, key) for key in ("held", "described", "parts", None)}
     assert migrate(*stores.nodes, *BUCKETS, "--delete")["findings"] == []
     assert_equal(stores, *BUCKETS)
+
+
+@pytest.mark.parametrize("kind", ["COMPOSITE", "FULL_OBJECT"])
+def test_an_empty_last_part_and_a_bucket_key_are_carried_over(stores, kind):
+    old, where = stores.old, {"Bucket": kind.lower().replace("_", "-"), "Key": "k"}
+    old.create_bucket(Bucket=where["Bucket"])
+    options = {"ServerSideEncryption": "aws:kms", "BucketKeyEnabled": True, "ChecksumType": kind}
+    created = old.create_multipart_upload(**where, **options, ChecksumAlgorithm="CRC32")
+    upload = where | {"UploadId": created["UploadId"]}
+    parts = []
+    for number, body in enumerate([bytes(5 << 20), b""], 1):
+        part = old.upload_part(**upload, PartNumber=number, Body=body, ChecksumAlgorithm="CRC32")
+        parts.append({name: part[name] for name in ("ETag", "ChecksumCRC32")})
+        parts[-1]["PartNumber"] = number
+    old.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    assert migrate(*stores.nodes, where["Bucket"])["findings"] == []
+    original, copy = (
+        s3.get_object_attributes(**where, ObjectAttributes=["Checksum", "ObjectParts"])
+        for s3 in (old, stores.new)
+    )
+    assert copy["Checksum"] == original["Checksum"]
+    assert copy["ObjectParts"] == original["ObjectParts"]
+    assert stores.new.head_object(**where)["BucketKeyEnabled"]
+
+
+def test_object_ownership_is_carried_over_and_the_acl_of_an_object_is_named(stores):
+    old, at = stores.old, {"Bucket": "granting"}
+    old.create_bucket(**at, ObjectOwnership="BucketOwnerPreferred")
+    old.put_object(**at, Key="private", Body=b"data")
+    old.put_object(**at, Key="public", Body=b"data", ACL="public-read")
+    for _ in range(2):
+        assert findings(migrate(*stores.nodes, "granting", status=1)) == [(True, "public")]
+    controls = stores.new.get_bucket_ownership_controls(**at)["OwnershipControls"]
+    assert controls == {"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}
+    old.put_object_acl(**at, Key="public", ACL="private")
+    assert migrate(*stores.nodes, "granting")["findings"] == []
 
 
 def test_uuids_are_kept_and_a_null_version_is_replaced_by_the_next(stores):

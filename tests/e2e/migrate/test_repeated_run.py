@@ -107,7 +107,7 @@ def test_a_hundred_unchanged_versions_cost_less_than_a_request(stores, name, key
     migrate(*stores.nodes, name)
     report, requests = counted_run(stores, name, "--delete")
     assert (report["findings"], report["counts"]["present_versions"]) == ([], VERSIONS + 1)
-    assert for_bucket <= 50
+    assert for_bucket <= 35
     assert requests - for_bucket <= VERSIONS / 100
 
 
@@ -119,6 +119,10 @@ def test_a_backup_of_the_whole_store_reads_no_unchanged_version_of_any_account(s
         sales.put_object(Bucket="sales", Key="k", Tagging="a=b")
         migrate(*stores.nodes, *WHOLE, "--accept-source")
         assert counted_run(stores, *WHOLE, operation="HeadObject")[1] == 0
+        _, before = counted_run(stores, *WHOLE)
+        sales.create_bucket(Bucket="more", ObjectLockEnabledForBucket=True)
+        migrate(*stores.nodes, *WHOLE)
+        assert counted_run(stores, *WHOLE)[1] - before <= 14
         sales.delete_object_tagging(Bucket="sales", Key="k")
     report, heads = counted_run(stores, *WHOLE, operation="HeadObject")
     assert (report["is_complete"], report["counts"]["updated_versions"], heads) == (True, 1, 2)

@@ -1,11 +1,7 @@
 """`storectl migrate --whole-store`: who may run it, what it refuses, and what others can see of it."""
 
-import socket
-import socketserver
-import threading
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing
 from types import SimpleNamespace
-from urllib.parse import urlsplit
 
 import pytest
 from botocore.exceptions import ClientError
@@ -23,13 +19,16 @@ from tests.e2e.migrate.whole_store import (
     outcome,
     policy_text,
     read_store,
+    refusal,
+    relay,
     signed_by,
+    subjects,
 )
 from tests.support.e2e.callers import signed_in
 from tests.support.e2e.client import client_of
 from tests.support.e2e.node import running_node
 from tests.support.identity.provider import running_provider
-from tests.support.migrate.stores import connect, migrate, migration, run_to_end
+from tests.support.migrate.stores import connect, migrate
 from tests.support.upgrade.release import LAST_RELEASE, check_out_release
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -43,46 +42,6 @@ def stores(tmp_path):
             s3.create_bucket(Bucket="data")
             s3.put_object(Bucket="data", Key="a", Body=b"data")
             yield SimpleNamespace(store=store, backup=backup, pair=pair, s3=s3)
-
-
-def refusal(source, target, *arguments, **urls):
-    done = run_to_end(migration(source, target, *arguments, **urls))
-    assert done.returncode != 0
-    return " ".join(done.stderr.split())
-
-
-def subjects(report):
-    groups = [group for group in report["findings"] if group["is_loss"]]
-    return [one.get("subject") or one["bucket"] for group in groups for one in group["examples"]]
-
-
-@contextmanager
-def relay(node, change=lambda data: data):
-    """Yields a URL that leads to a node, and all bytes that have passed. `change` alters the responses."""
-    seen = bytearray()
-    address = urlsplit(node.endpoint)
-
-    def pump(source, sink, alter):
-        with suppress(OSError):
-            while data := source.recv(1 << 16):
-                seen.extend(data)
-                sink.sendall(alter(data))
-            sink.shutdown(socket.SHUT_WR)
-
-    class Handler(socketserver.BaseRequestHandler):
-        def handle(self):
-            with socket.create_connection((address.hostname, address.port)) as upstream:
-                back = threading.Thread(target=pump, args=(upstream, self.request, change))
-                back.start()
-                pump(self.request, upstream, bytes)
-                back.join()
-
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever).start()
-        try:
-            yield f"http://127.0.0.1:{server.server_address[1]}", seen
-        finally:
-            server.shutdown()
 
 
 def test_secrets_are_neither_sent_nor_stored_in_the_clear_and_both_sides_log_the_run(stores):

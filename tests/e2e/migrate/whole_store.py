@@ -2,8 +2,12 @@
 
 import json
 import random
-from contextlib import closing, suppress
+import socket
+import socketserver
+import threading
+from contextlib import closing, contextmanager, suppress
 from types import SimpleNamespace
+from urllib.parse import urlsplit
 
 import attrs
 import msgspec
@@ -15,7 +19,15 @@ from cluster.admin.api.backup import ListBucketOutlines
 from cluster.admin.api.base import AdminError
 from s3.objects.imports import ACTS_AS
 from tests.support.e2e.node import NodeProcess, running_node
-from tests.support.migrate.stores import LATER, connect, migrate, put_parts, snapshot
+from tests.support.migrate.stores import (
+    LATER,
+    connect,
+    migrate,
+    migration,
+    put_parts,
+    run_to_end,
+    snapshot,
+)
 
 WHOLE = ("--whole-store", "--delete")
 ACCOUNTS = ("root", "sales", "lab")
@@ -25,6 +37,7 @@ _OBJECT_OPTIONS = (
     {"ServerSideEncryption": "AES256"},
     {"ServerSideEncryption": "aws:kms"},
     {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "vault"},
+    {"ServerSideEncryption": "aws:kms", "BucketKeyEnabled": True},
     {"Tagging": "team=a"},
     {"Metadata": {"colour": "blue"}},
     {"ACL": "public-read"},
@@ -37,8 +50,10 @@ _CHANGES = (
 )  # fmt: skip
 
 
-def new_store(directory):
-    return running_node(directory, drives=1, is_backed_up=True, stays_quiet=True)
+def new_store(directory, settings=None):
+    return running_node(
+        directory, drives=1, settings=settings or {}, is_backed_up=True, stays_quiet=True
+    )
 
 
 def copy_store(source, target, *more, status=0):
@@ -47,6 +62,46 @@ def copy_store(source, target, *more, status=0):
 
 def changes_of(report):
     return {name: report["counts"][name] for name in _CHANGES if report["counts"][name]}
+
+
+def refusal(source, target, *arguments, **urls):
+    done = run_to_end(migration(source, target, *arguments, **urls))
+    assert done.returncode != 0
+    return " ".join(done.stderr.split())
+
+
+def subjects(report):
+    groups = [group for group in report["findings"] if group["is_loss"]]
+    return [one.get("subject") or one["bucket"] for group in groups for one in group["examples"]]
+
+
+@contextmanager
+def relay(node, change=bytes, change_requests=bytes):
+    """Yields a URL that leads to a node, and all bytes that have passed. `change` alters the responses."""
+    seen = bytearray()
+    address = urlsplit(node.endpoint)
+
+    def pump(source, sink, alter):
+        with suppress(OSError):
+            while data := source.recv(1 << 16):
+                seen.extend(data)
+                sink.sendall(alter(data))
+            sink.shutdown(socket.SHUT_WR)
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            with socket.create_connection((address.hostname, address.port)) as upstream:
+                back = threading.Thread(target=pump, args=(upstream, self.request, change))
+                back.start()
+                pump(self.request, upstream, change_requests)
+                back.join()
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_address[1]}", seen
+        finally:
+            server.shutdown()
 
 
 def signed_by(node, pair):

@@ -18,7 +18,7 @@ ODD_KEYS = ["a b+c%20&<d>", " leading", "directory/", "ünï/çödé/😀", "que
 LATER = datetime(2099, 1, 1, tzinfo=UTC)
 _HEADERS = (
     "ETag", "LastModified", "ContentType", "CacheControl", "ContentDisposition", "ContentEncoding", "Metadata",
-    "ObjectLockMode", "ObjectLockRetainUntilDate", "ServerSideEncryption",
+    "ObjectLockMode", "ObjectLockRetainUntilDate", "ServerSideEncryption", "BucketKeyEnabled",
 )  # fmt: skip
 
 

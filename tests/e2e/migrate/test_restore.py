@@ -1,0 +1,220 @@
+"""What a restored store or bucket keeps of the original, and what a backup does when the target refuses a write."""
+
+import time
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from cli.client import send_request
+from cluster.admin.api import buckets, iam, ldap, rewind
+from cluster.admin.api.base import AdminError
+from tests.e2e.migrate.whole_store import (
+    WHOLE,
+    add_application,
+    changes_of,
+    copy_store,
+    new_store,
+    policy_text,
+    read_store,
+    refusal,
+    relay,
+    signed_by,
+    subjects,
+)
+from tests.support.identity.directory import Connected, assume, connected_node, may_write
+from tests.support.migrate.stores import connect, migrate
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+DATA = {"Bucket": "data"}
+SHORT_DAYS = {"STORECTL_S3_LIFECYCLE_DAY_SECONDS": "1"}
+
+
+@pytest.fixture
+def stores(tmp_path):
+    with (
+        new_store(tmp_path / "store", SHORT_DAYS) as store,
+        new_store(tmp_path / "backup") as backup,
+    ):
+        pair = add_application(store, "app", "sales")
+        with closing(connect(signed_by(store, pair))) as s3:
+            s3.create_bucket(**DATA, ObjectOwnership="BucketOwnerPreferred")
+            s3.put_object(**DATA, Key="a", Body=b"data", ACL="public-read")
+            yield SimpleNamespace(store=store, backup=backup, pair=pair, s3=s3)
+
+
+def set_rule(s3, **action):
+    rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "logs/"}, **action}
+    s3.put_bucket_lifecycle_configuration(**DATA, LifecycleConfiguration={"Rules": [rule]})
+
+
+def set_versioning(s3, status="Enabled"):
+    s3.put_bucket_versioning(**DATA, VersioningConfiguration={"Status": status})
+
+
+def test_one_bucket_is_restored_with_all_that_it_had_and_nothing_else_changes(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+    set_rule(s3, Expiration={"Days": 30})
+    s3.create_bucket(Bucket="other")
+    send_request(store.state, buckets.SetBucketQuota("data", objects=5))
+    copy_store(store, backup)
+    add_application(store, "later")
+    send_request(store.state, iam.CreateEncryptionKey("later"))
+    send_request(store.state, buckets.SetAccountQuota("sales", objects=9))
+    s3.put_object(Bucket="other", Key="later", Body=b"data")
+    original = read_store(store, [stores.pair])
+    assert "--accept-source" in str(copy_store(backup, store, "data", status=1)["findings"])
+    s3.delete_object(**DATA, Key="a")
+    s3.delete_bucket(**DATA)
+
+    report = migrate(
+        signed_by(backup, stores.pair), signed_by(store, stores.pair), "data", status=1
+    )
+    assert "--whole-store" in report["findings"][0]["reason"]
+    assert subjects(copy_store(backup, store, "data", "absent", status=1)) == ["absent"]
+    assert read_store(store, [stores.pair]) == original
+    controls = s3.get_bucket_ownership_controls(**DATA)["OwnershipControls"]
+    assert controls == {"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}
+    assert [key.disabled for key in send_request(store.state, iam.ListEncryptionKeys())] == [False]
+    copy_store(store, backup, "--accept-source")
+    assert changes_of(copy_store(store, backup)) == {}
+
+
+def test_one_bucket_is_not_restored_without_its_account(stores, tmp_path):
+    copy_store(stores.store, stores.backup)
+    with new_store(tmp_path / "new") as new:
+        add_application(new, "app", "sales")  # a namesake
+        assert subjects(copy_store(stores.backup, new, "data", status=1)) == ["data"]
+        assert send_request(new.state, buckets.ListAllBuckets()) == []
+
+
+def test_a_bucket_that_is_restored_alone_does_not_make_the_store_a_copy(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+    s3.put_object(**DATA, Key="b", Body=b"data")
+    s3.create_bucket(Bucket="other")
+    copy_store(store, backup)
+    for key in "ab":
+        s3.delete_object(**DATA, Key=key)
+    s3.delete_bucket(**DATA)
+    s3.put_object(Bucket="other", Key="later", Body=b"data")
+    send_request(store.state, buckets.SetAccountQuota("sales", objects=1))
+    later = add_application(store, "later")
+    copy_store(backup, store, "data", status=1)  # the account's quota is not lifted
+    assert "nothing was changed" in refusal(backup, store, *WHOLE)
+    keys = send_request(store.state, iam.ListAccessKeys())
+    assert later.access_key in [key.access_key for key in keys]
+
+
+def mark():
+    time.sleep(0.01)
+    time_ms = time.time_ns() // 1_000_000
+    time.sleep(0.01)
+    return time_ms
+
+
+def plan_rewind(node, to_ms, prefix):
+    """Returns the planned keys, or the status of the refusal."""
+    try:
+        plan = send_request(node.state, rewind.PlanRewind("data", prefix=prefix, to_ms=to_ms))
+    except AdminError as error:
+        return error.status
+    return plan.page.keys
+
+
+def test_a_restored_bucket_is_rewound_like_its_original(stores, tmp_path):
+    s3 = stores.s3
+    unversioned_ms = mark()
+    s3.delete_object(**DATA, Key="a")
+    set_versioning(s3)
+    for key in "k", "logs/k", "tagged":
+        s3.put_object(**DATA, Key=key, Body=b"old")
+    versioned_ms = mark()
+    s3.put_object(**DATA, Key="k", Body=b"newer")
+    s3.put_object_tagging(**DATA, Key="tagged", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    set_rule(s3, NoncurrentVersionExpiration={"NoncurrentDays": 1})
+    time.sleep(1.1)  # a day of this store
+    s3.delete_bucket_lifecycle(**DATA)
+    cases = [(unversioned_ms, "k"), *((versioned_ms, key) for key in ("logs/", "k", "tagged"))]
+    original = [plan_rewind(stores.store, *case) for case in cases]
+    assert original[:2] == [409, 409]
+    assert [keys[0].action for keys in original[2:]] == ["restore", "none"]
+    copy_store(stores.store, stores.backup)
+    assert changes_of(copy_store(stores.store, stores.backup)) == {}
+    with new_store(tmp_path / "new") as new:
+        copy_store(stores.backup, new)
+        for node in stores.backup, new:
+            assert [plan_rewind(node, *case) for case in cases] == original
+
+
+def test_versions_keep_their_ids_beside_a_null_version(stores, tmp_path):
+    def ids_in(node):
+        with closing(connect(signed_by(node, stores.pair))) as s3:
+            page = s3.list_object_versions(**DATA)
+        return [entry["VersionId"] for entry in page["Versions"] + page["DeleteMarkers"]]
+
+    s3 = stores.s3
+    copy_store(stores.store, stores.backup)
+    for status in "Enabled", "Suspended", "Enabled":
+        set_versioning(s3, status)
+        s3.delete_object(**DATA, Key="a")
+        s3.put_object(**DATA, Key="a", Body=status.encode())
+        copy_store(stores.store, stores.backup)
+    with new_store(tmp_path / "new") as new:
+        copy_store(stores.backup, new)
+        assert ids_in(new) == ids_in(stores.store)
+
+
+@pytest.mark.parametrize("action", ["s3:PutObject", "s3:ListBucket*"])
+def test_a_deny_that_the_source_has_lifted_does_not_fail_the_next_run(stores, action):
+    resources = ["arn:aws:s3:::data", "arn:aws:s3:::data/*"]
+    deny = policy_text(Effect="Deny", Action=action, Principal="*", Resource=resources)
+    copy_store(stores.store, stores.backup)
+    with closing(connect(signed_by(stores.backup, stores.pair))) as s3:
+        s3.put_bucket_policy(**DATA, Policy=deny)
+    stores.s3.put_object(**DATA, Key="b", Body=b"data")
+    assert copy_store(stores.store, stores.backup)["counts"]["copied_versions"] == 1
+
+
+def test_a_quota_that_could_not_be_lifted_is_lifted_for_the_next_key(stores):
+    store, backup = stores.store, stores.backup
+    send_request(store.state, buckets.SetBucketQuota("data", objects=1))
+    copy_store(store, backup)
+    send_request(store.state, buckets.SetBucketQuota("data"))
+    for key in "bc":
+        stores.s3.put_object(**DATA, Key=key, Body=b"data")
+    send_request(store.state, buckets.SetBucketQuota("data", objects=1))
+    pending = [b"/SetBucketQuota"]
+
+    def damage_once(data):
+        is_hit = pending and pending[0] in data
+        return data.replace(pending.pop(), b"/SetBucketQuotX") if is_hit else data
+
+    with relay(backup, change_requests=damage_once) as (url, _):
+        report = migrate(store, backup, *WHOLE, "--parallel=1", status=1, target_url=url)
+    assert report["counts"]["copied_versions"] == 1
+    copy_store(store, backup)
+    assert read_store(backup, []) == read_store(store, [])
+
+
+def test_the_keys_of_a_directory_work_again_once_it_is_configured(tmp_path):
+    with (
+        connected_node(tmp_path) as old,
+        new_store(tmp_path / "backup") as backup,
+        new_store(tmp_path / "new") as new,
+    ):
+        names = {name: old.add_writer(name) for name in ("ann", "bob")}
+        keys = {name: old.new_key(name) for name in names}
+        assert all(may_write(old.node, key) for key in keys.values())
+        assert subjects(copy_store(old.node, backup, status=1))
+        copy_store(old.node, backup, "--skip-connections")
+        old.slapd.delete(names["bob"])
+        copy_store(backup, new)
+        assert not any(may_write(node, key) for node in (backup, new) for key in keys.values())
+
+        restored = Connected(new, old.slapd)
+        assert restored.connect() is None
+        for group in old.send(ldap.GetLdap()).groups:
+            restored.send(ldap.SetLdapGroup(group.group, ("readwrite",)))
+        restored.sync()
+        assert [may_write(new, key) for key in keys.values()] == [True, False]
+        assert may_write(new, assume(new, "ann"))
