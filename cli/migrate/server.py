@@ -164,10 +164,8 @@ class ServerSource(MigrationSource):
                 return None
             raise
         # A server that does not know the sub-resource may list the bucket instead.
-        is_empty = setting.name == "ListBucketResult" or not any(
-            child.text.strip() or child.children for child in setting.children
-        )
-        return None if is_empty else setting
+        is_absent = setting.name == "ListBucketResult" or not any(map(_has_text, setting.children))
+        return None if is_absent else setting
 
     async def quota_bytes(self, bucket: str) -> int:
         """Asks MinIO's admin API."""
@@ -225,6 +223,11 @@ class ServerSource(MigrationSource):
             return _ARCHIVED
         is_invalid = error.status == 400 and error.code in {"InvalidRequest", "InvalidArgument"}
         return f"{_CUSTOMER_KEY} {error}" if is_invalid and "encrypt" in str(error).lower() else ""
+
+
+def _has_text(part: Element) -> bool:
+    """SeaweedFS shows the absence of ownership controls as a rule whose elements are empty."""
+    return bool(part.text.strip()) or any(map(_has_text, part.children))
 
 
 @attrs.define
