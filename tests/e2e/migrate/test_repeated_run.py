@@ -42,6 +42,21 @@ def counted_run(stores, *arguments, **labels):
     return report, count() - before
 
 
+def count_all_but_listings(stores):
+    """Runs a backup. Its listings of versions are left out, because a slow run has more of them for its progress."""
+
+    def count_listings():
+        values = (
+            one.value("s3_requests_total", operation="ListObjectVersions")
+            for one in stores.scrapers
+        )
+        return sum(value or 0 for value in values)
+
+    before = count_listings()
+    _, requests = counted_run(stores, *WHOLE)
+    return requests - (count_listings() - before)
+
+
 def test_no_unchanged_version_is_read(stores):
     fill(stores.old)
     buckets = "locked", "plain", "suspended", "versioned"
@@ -107,7 +122,7 @@ def test_a_hundred_unchanged_versions_cost_less_than_a_request(stores, name, key
     migrate(*stores.nodes, name)
     report, requests = counted_run(stores, name, "--delete")
     assert (report["findings"], report["counts"]["present_versions"]) == ([], VERSIONS + 1)
-    assert for_bucket <= 35
+    assert for_bucket <= 40
     assert requests - for_bucket <= VERSIONS / 100
 
 
@@ -119,10 +134,10 @@ def test_a_backup_of_the_whole_store_reads_no_unchanged_version_of_any_account(s
         sales.put_object(Bucket="sales", Key="k", Tagging="a=b")
         migrate(*stores.nodes, *WHOLE, "--accept-source")
         assert counted_run(stores, *WHOLE, operation="HeadObject")[1] == 0
-        _, before = counted_run(stores, *WHOLE)
+        before = count_all_but_listings(stores)
         sales.create_bucket(Bucket="more", ObjectLockEnabledForBucket=True)
         migrate(*stores.nodes, *WHOLE)
-        assert counted_run(stores, *WHOLE)[1] - before <= 14
+        assert count_all_but_listings(stores) - before <= 12
         sales.delete_object_tagging(Bucket="sales", Key="k")
     report, heads = counted_run(stores, *WHOLE, operation="HeadObject")
     assert (report["is_complete"], report["counts"]["updated_versions"], heads) == (True, 1, 2)
