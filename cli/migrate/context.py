@@ -67,6 +67,7 @@ class BucketMigration:
         target_headers: The target's response to HeadBucket, unless it `is_new`.
         provenance: The record that the target should have, or None if its versions are of unknown origin.
         stored_provenance: The record that it has.
+        lift_encryption: Removes the target's default encryption, if the run sets that again after the versions.
     """
 
     run: Migration
@@ -85,6 +86,7 @@ class BucketMigration:
     target_headers: Mapping[str, str] = attrs.field(factory=dict)
     provenance: Provenance | None = None
     stored_provenance: Provenance | None = None
+    lift_encryption: Callable[[], Awaitable[None]] | None = None
 
     def report(
         self, reason: str, key: str, version: ListedVersion | None = None, *, is_loss: bool = True

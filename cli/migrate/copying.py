@@ -161,6 +161,8 @@ class VersionCopy:
 
     async def _describe(self, headers: Mapping[str, str]) -> dict[str, str]:
         attributes = await self.original.attributes(headers, has_lock=self.bucket.has_lock)
+        if self.bucket.lift_encryption and not _is_encrypted(headers):
+            await self.bucket.lift_encryption()
         return {**import_headers(self.version, attributes), **self.identity}
 
     def _require_size(self, headers: Mapping[str, str]) -> None:
@@ -170,8 +172,7 @@ class VersionCopy:
 
     def _report(self, headers: Mapping[str, str], *, matches_etag: bool) -> None:
         report_dropped(self.bucket, self.key, self.version, headers)
-        is_encrypted = any(name.startswith("x-amz-server-side-encryption") for name in headers)
-        if not matches_etag and not is_encrypted and _MD5_ETAG.fullmatch(self.version.etag):
+        if not (matches_etag or _is_encrypted(headers)) and _MD5_ETAG.fullmatch(self.version.etag):
             reason = (
                 "The data does not match its ETag, although two reads agree. It was copied as it is. Either the "
                 "source does not use MD5 for ETags, or the object is corrupt there."
@@ -186,6 +187,10 @@ async def digest_of(read: AbstractAsyncContextManager[RemoteResponse], algorithm
         async for piece in response.body:
             digest.update(piece)
     return digest.hexdigest()
+
+
+def _is_encrypted(headers: Mapping[str, str]) -> bool:
+    return any(name.startswith("x-amz-server-side-encryption") for name in headers)
 
 
 def _body_headers(original: Mapping[str, str], md5: str) -> dict[str, str]:

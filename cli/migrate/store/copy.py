@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 from typing import get_args
 
 import attrs
+import trio
 from msgspec.structs import replace
 
 from cli.migrate.buckets import SURPLUS_BUCKET, migrate_bucket
@@ -23,7 +24,7 @@ from cli.migrate.store.plan import (
     plan_provenance,
     plan_settings,
     without_lifted_denials,
-    without_outdated_defaults,
+    without_outdated_retention,
 )
 from cluster.admin.api import backup as api
 from cluster.admin.api.buckets import SetBucketDedup
@@ -68,6 +69,32 @@ _PAUSED = "Lifecycle rules are disabled in a backup. A restore enables them agai
 _RESUMED = (
     "The source is a backup, so the lifecycle rules that it has paused are in force in the target."
 )
+
+
+@attrs.define
+class _DefaultEncryption:
+    """That of a bucket in the target. It would encrypt the copy of a version that was written while there was none."""
+
+    _target: StoreSide
+    _limits: StoreLimits
+    _bucket: str
+    _is_lifted: bool = False
+    _lock: trio.Lock = attrs.field(factory=trio.Lock)
+
+    async def lift(self) -> None:
+        """Removes it, unless an earlier call has. Raises RemoteError."""
+        if self._is_lifted:
+            return
+        async with self._lock:
+            if not self._is_lifted:
+                await self._remove()
+                self._is_lifted = True
+
+    async def _remove(self) -> None:
+        actual = await _read_settings(self._target, self._bucket)
+        if actual.encryption.algorithm:
+            interim = encode_settings(replace(actual, encryption=BucketEncryption()))
+            await self._limits.change(api.ImportBucketSettings(self._bucket, interim))
 
 
 @attrs.frozen
@@ -149,10 +176,10 @@ class StoreCopy:
     async def _clear_the_way(self, name: str) -> None:
         """Removes the settings that the source no longer has, if they would refuse or alter the copies."""
         actual = await _read_settings(self._target, name)
-        if not (actual.policy or actual.lock.mode or actual.encryption != BucketEncryption()):
+        if not (actual.policy or actual.lock.mode):
             return
         wanted = await _read_settings(self._source, name)
-        interim = without_lifted_denials(without_outdated_defaults(actual, wanted), wanted)
+        interim = without_lifted_denials(without_outdated_retention(actual, wanted), wanted)
         if interim != actual:
             await self._limits.change(api.ImportBucketSettings(name, encode_settings(interim)))
 
@@ -173,6 +200,8 @@ class StoreCopy:
             await self._limits.change(SetBucketDedup(name, enabled=dedup))
         if bucket.stored_provenance is None or self._chosen:
             bucket.provenance = self._unfinished_provenance(name)
+        if not bucket.is_new:
+            bucket.lift_encryption = _DefaultEncryption(self._target, self._limits, name).lift
         if self._chosen:
             await self._limits.lift_bucket_quota(name)
         if not (bucket.is_new or bucket.is_known or self._run.accepts_source):

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from cli.migrate.provenance import BACKUP, Provenance
 from cluster.admin.api.backup import BucketOutline
 from ext.backup.settings import portable_part
-from s3.buckets.encryption import BucketEncryption
 from s3.buckets.history import history_for_copy, with_history
 from s3.buckets.lifecycle import LifecycleRule
 from s3.buckets.settings import BucketSettings
@@ -99,13 +98,11 @@ def plan_settings(
     return PROVENANCE_SETTING.set_to(StoredProvenance(provenance.encode()))(settings)
 
 
-def without_outdated_defaults(actual: BucketSettings, wanted: BucketSettings) -> BucketSettings:
-    """Removes a default retention or encryption that the source has changed, as it would apply to new copies."""
-    if actual.lock != wanted.lock:
-        actual = replace(actual, lock=LockDefaults(enabled=actual.lock.enabled))
-    if actual.encryption != wanted.encryption:
-        actual = replace(actual, encryption=BucketEncryption())
-    return actual
+def without_outdated_retention(actual: BucketSettings, wanted: BucketSettings) -> BucketSettings:
+    """Removes a default retention that the source has changed, as it would apply to new copies."""
+    if actual.lock == wanted.lock:
+        return actual
+    return replace(actual, lock=LockDefaults(enabled=actual.lock.enabled))
 
 
 def without_lifted_denials(actual: BucketSettings, wanted: BucketSettings) -> BucketSettings:

@@ -175,6 +175,18 @@ def test_a_deny_that_the_source_has_lifted_does_not_fail_the_next_run(stores, ac
     assert copy_store(stores.store, stores.backup)["counts"]["copied_versions"] == 1
 
 
+def test_an_object_from_a_time_without_default_encryption_stays_unencrypted(stores):
+    s3 = stores.s3
+    default = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+    s3.put_bucket_encryption(**DATA, ServerSideEncryptionConfiguration=default)
+    copy_store(stores.store, stores.backup)
+    s3.delete_bucket_encryption(**DATA)
+    s3.put_object(**DATA, Key="b", Body=b"data")
+    s3.put_bucket_encryption(**DATA, ServerSideEncryptionConfiguration=default)
+    copy_store(stores.store, stores.backup)
+    assert read_store(stores.backup, []) == read_store(stores.store, [])
+
+
 def test_a_quota_that_could_not_be_lifted_is_lifted_for_the_next_key(stores):
     store, backup = stores.store, stores.backup
     send_request(store.state, buckets.SetBucketQuota("data", objects=1))

@@ -18,7 +18,7 @@ ODD_KEYS = ["a b+c%20&<d>", " leading", "directory/", "ünï/çödé/😀", "que
 LATER = datetime(2099, 1, 1, tzinfo=UTC)
 _HEADERS = (
     "ETag", "LastModified", "ContentType", "CacheControl", "ContentDisposition", "ContentEncoding", "Metadata",
-    "ObjectLockMode", "ObjectLockRetainUntilDate", "ServerSideEncryption", "BucketKeyEnabled",
+    "ObjectLockMode", "ObjectLockRetainUntilDate", "ServerSideEncryption",
 )  # fmt: skip
 
 
@@ -189,7 +189,8 @@ def _describe(s3, bucket, entry):
     where = {"Bucket": bucket, "Key": entry["Key"], "VersionId": entry["VersionId"]}
     found = s3.get_object(**where)
     tags = s3.get_object_tagging(**where)["TagSet"] if found.get("TagCount") else []
-    return {name: found.get(name) for name in _HEADERS} | {
+    names = (*_HEADERS, "BucketKeyEnabled") if found.get("BucketKeyEnabled") else _HEADERS
+    return {name: found.get(name) for name in names} | {
         "data": hashlib.sha256(found["Body"].read()).hexdigest(),
         "tags": {tag["Key"]: tag["Value"] for tag in tags},
         "is held": found.get("ObjectLockLegalHoldStatus") == "ON",
