@@ -199,11 +199,16 @@ class Healing:
         return None
 
     def _knows_of_gaps(self) -> bool:
-        """Returns whether a drive of this node knows that it lacks the layout or rows."""
+        """Returns whether a drive of this node knows that it lacks the layout or rows, or that another drive does.
+
+        The latter counts only in a steady cluster, because the hints for a drive that is down may stay for days.
+        """
         drives = [drive for _, drive in self._held_key_spaces()]
         has_losses = any(drive.lost_rows and drive.lost_rows.losses().ranges for drive in drives)
-        lacks_rows = any(drive.lacks_rows for drive in drives)
-        return has_losses or lacks_rows or self._agreement.has_outdated_copies
+        has_gaps = any(drive.lacks_rows for drive in drives)
+        if not all(drive.is_in_sync for drive in drives):
+            has_gaps |= self._throttle.switch.activity.is_steady()
+        return has_losses or has_gaps or self._agreement.has_outdated_copies
 
     async def _fill_missing_rows(self) -> tuple[bool, bool]:
         """Copies missed rows to this node's drives, concurrently so that their requests to a node share one RPC.
