@@ -399,11 +399,10 @@ class ChunkRead:
         return started
 
     def _hedge(self) -> None:
-        """Starts a hedged read if the budget allows it, on another node if possible."""
-        if self._reading and self._unasked:
-            if self._times.try_hedge():
-                self._start_blocks(self._prefer_other_node(self._unasked, self._reading))
-        elif self._lacks_digests and self._unasked_for_digests and self._times.try_hedge():
+        """Starts a hedged read of each kind that is late if the budget allows it, on another node if possible."""
+        if self._reading and self._unasked and self._times.try_hedge():
+            self._start_blocks(self._prefer_other_node(self._unasked, self._reading))
+        if self._lacks_digests and self._unasked_for_digests and self._times.try_hedge():
             self._start_digests(
                 self._prefer_other_node(self._unasked_for_digests, self._reading_digests)
             )

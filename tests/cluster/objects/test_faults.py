@@ -20,6 +20,7 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.drives.drive import Drive
+from cluster.erasure.rotation import shard_positions
 from cluster.erasure.shard_format import block_crc, block_offset
 from cluster.objects.buckets import catalog
 from cluster.objects.model import Bucket, Versioning, VersionPosition
@@ -278,6 +279,19 @@ async def test_a_hedged_read_does_not_wait_for_a_stalled_drive(
             began = trio.current_time()
             assert await read_all(faulty.local.store, faulty.bucket, b"key") == data
             assert (trio.current_time() - began < settings.stall_seconds) == (share > 0)
+
+
+async def test_a_hedged_read_does_not_wait_for_the_digests_of_a_stalled_drive(
+    tmp_path: Path,
+) -> None:
+    settings = attrs.evolve(PATIENT, stall_seconds=600.0, hedge_share=0.03)
+    async with open_faulty(tmp_path, settings) as faulty:
+        data = noise(5 * MI)
+        await faulty.local.store.put(faulty.bucket, b"key", put_request(data))
+        found = await faulty.local.store.get(faulty.bucket, b"key")
+        faulty.set("hung-reads", shard_positions(found.version.parts[0].codec, 6)[0])
+        with trio.fail_after(60):
+            assert await read_range(found, 0, MI) == data[:MI]
 
 
 @pytest.mark.parametrize("mode", ["faulty", "gone", "hung"])
