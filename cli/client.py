@@ -8,6 +8,7 @@ import http.client
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from contextvars import ContextVar
 from pathlib import Path
 from typing import cast
 from urllib.parse import quote, urlencode
@@ -36,6 +37,8 @@ _EXIT_STATUSES = {
     404: exits.NOT_FOUND,
     503: exits.UNAVAILABLE,
 }
+# Within `sharing_connection`, it holds the connection while no request uses it.
+_idle = ContextVar[list[http.client.HTTPConnection] | None]("idle", default=None)
 
 
 def call_node[R](state: Path | None, request: AdminRequest[R], *, if_silent: str = "") -> R:
@@ -118,22 +121,41 @@ def exchange(
 ) -> Iterator[http.client.HTTPResponse]:
     """Sends an HTTP request for a target such as "/drives?node=a", and yields the response. Raises OSError."""
     target = API_PREFIX + target
-    connection: http.client.HTTPConnection
+    idle = _idle.get()
+    connection = idle.pop() if idle else None
     if state is not None:
-        connection = _UnixConnection(state)
+        connection = connection or _UnixConnection(state)
     else:
         from cli import remote  # noqa: PLC0415 - local commands need not wait for it
 
         endpoint = find_endpoint()
         headers = remote.credential_headers(endpoint, method, target, headers, body)
-        connection = remote.connect_to(endpoint, _SECONDS)
+        connection = connection or remote.connect_to(endpoint, _SECONDS)
+    is_reusable = False
     try:
         connection.request(method, target, body or None, dict(headers))
-        yield connection.getresponse()
+        response = connection.getresponse()
+        yield response
+        is_reusable = response.isclosed() and not response.will_close
     except http.client.HTTPException as error:
         raise OSError(f"the response is incomplete, or from another version: {error}") from error
     finally:
-        connection.close()
+        if is_reusable and idle is not None:
+            idle.append(connection)
+        else:
+            connection.close()
+
+
+@contextmanager
+def sharing_connection() -> Iterator[None]:
+    """Lets the requests of the block share a connection. They must go to one node, and follow without a pause."""
+    idle: list[http.client.HTTPConnection] = []
+    try:
+        with _idle.set(idle):
+            yield
+    finally:
+        for connection in idle:
+            connection.close()
 
 
 class _UnixConnection(http.client.HTTPConnection):

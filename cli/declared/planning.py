@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from cli.client import send_request
+from cli.client import send_request, sharing_connection
 from cli.declared import current, destinations, identities
 from cli.declared.bucket_settings import BUCKET_SETTINGS
 from cli.declared.buckets import plan_buckets
@@ -89,6 +89,7 @@ def _check_references(plan: DeclarationPlan, declaration: Declaration) -> None:
             raise ConfigError(f"{subjects[name]}: there is no {noun} {name}")
 
 
+@sharing_connection()
 def export_declaration(state: Path | None) -> Declaration:
     """Returns the state of a store without its secrets, and without the fields that have their default values."""
     buckets = {
