@@ -20,6 +20,7 @@ from pathlib import Path
 
 from tests.bench import (
     cases,
+    chores,
     cleanup,
     cluster,
     delay,
@@ -61,6 +62,7 @@ CASES = {
     "permissions": permissions.permissions,
     "feed": feed.feed,
     "gateways": gateways.gateways,
+    "chores": chores.chores,
     "idle": footprint.idle,
     "start": footprint.start,
     "rebuild": repair.rebuild,
