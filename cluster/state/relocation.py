@@ -5,6 +5,9 @@ an interruption. The new directory is marked as incomplete first, and loses that
 moved, for good, once all copies are durable, and only then loses its files.
 """
 
+# Every local command calls `refuse_moved`, which needs none of these.
+__lazy_modules__ = ["shutil", "cluster.state.locations", "cluster.state.mirror"]
+
 import os
 import shlex
 import shutil

@@ -21,7 +21,9 @@ def test_a_command_does_not_wait_until_a_node_is_loaded():
 
 
 def test_the_status_loads_only_what_it_needs():
-    loaded = modules_with("cli.main", "cli.main.cluster_group.commands['status']")
+    loaded = modules_with(
+        "cli.main, cluster.state.relocation", "cli.main.cluster_group.commands['status']"
+    )
     assert "cli.commands.status" in loaded
     assert not loaded & {"attrs", "crc32c", "cryptography", "tempfile", "cli.commands.backup"}
 
