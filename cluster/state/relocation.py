@@ -29,7 +29,7 @@ from cluster.state.mirror import MIRROR, read_mirrored, scrub_mirrored
 
 MOVED_FILE = "moved-to"
 _INCOMPLETE_FILE = "moving-from"
-# The entries of docs/formats/state-directory.md. Any others belong to the operator, and stay.
+# The entries of docs/formats/state-directory.md, except MIRROR. Any others belong to the operator, and stay.
 _OWN_ENTRIES = (
     "cluster.key*",
     "key-server",
@@ -53,7 +53,6 @@ _OWN_ENTRIES = (
     "written-by-root",
     "former",
     "former-[0-9]*",
-    MIRROR,
 )
 
 
@@ -154,7 +153,7 @@ def _copy(source: Path, target: Path) -> None:
 
 
 def _list_own_entries(state: Path) -> list[Path]:
-    return [entry for pattern in _OWN_ENTRIES for entry in state.glob(pattern)]
+    return [entry for pattern in (*_OWN_ENTRIES, MIRROR) for entry in state.glob(pattern)]
 
 
 def _remove_own_entries(state: Path) -> None:
