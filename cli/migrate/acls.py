@@ -59,4 +59,6 @@ async def _read_acl(bucket: BucketMigration, key: str, version: ListedVersion) -
 def _grants_to_others(acl: Element) -> bool:
     grantees = [grant.child("Grantee") for grant in acl.child("AccessControlList").all("Grant")]
     is_public = any((grantee.get("URI") or "").endswith(_PUBLIC_GROUPS) for grantee in grantees)
-    return len(grantees) > 1 or is_public
+    owner_id = acl.child("Owner").get("ID")
+    ids = {grantee.get("ID") or owner_id for grantee in grantees}  # MinIO leaves the id out
+    return len(grantees) > 1 or is_public or bool(ids - {owner_id})

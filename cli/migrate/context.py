@@ -18,7 +18,7 @@ class Migration:
 
     Attributes:
         parallel: How many keys are handled at once, and how many bodies are in transit at once.
-        deletes: What the source does not have is deleted from the target.
+        deletes: What the source does not have is deleted from the target. A restore that is resumed only adds.
         accepts_source: The operator confirms source buckets that are not those which were copied before.
         is_whole_store: The run is a backup or a restore, which also copies what S3 cannot express.
         is_quick: Versions that the target already has are not examined.
@@ -93,6 +93,15 @@ class BucketMigration:
     ) -> None:
         """Records a finding about a key, or about one of its versions."""
         self.has_failed_keys |= is_loss and bool(key)
+        self._add_finding(reason, key, version, is_loss=is_loss)
+
+    def report_surplus(self, reason: str, key: str, copy: ListedVersion, *, is_loss: bool) -> None:
+        """Records a finding about a version that only the target has, and that leaves the key complete."""
+        self._add_finding(reason, key, copy, is_loss=is_loss)
+
+    def _add_finding(
+        self, reason: str, key: str, version: ListedVersion | None, *, is_loss: bool
+    ) -> None:
         version_id = "" if version is None or version.version_id == "null" else version.version_id
         self.run.report.add(
             Finding(

@@ -25,6 +25,10 @@ _SURPLUS = (
     "Only the target has this version. It was deleted from the source after an earlier run, or written to the "
     "target. --delete removes such versions."
 )
+_WRITTEN_MEANWHILE = (
+    "Only the target has this version, which stays, because it may have been written since the restore began. "
+    "--accept-source deletes it."
+)
 _UNDELETABLE = (
     "The source no longer has this version, but the target refuses to delete it. Lift its legal hold or wait for the "
     "end of its retention, or check the policy of the bucket."
@@ -131,9 +135,11 @@ async def _reconcile(
         return
     for copy in plan.surplus:
         if copy in refused:
-            bucket.report(_UNDELETABLE, key, copy)
+            bucket.report_surplus(_UNDELETABLE, key, copy, is_loss=True)
         elif copy is not replaced:
-            bucket.report(_SURPLUS, key, copy, is_loss=False)
+            is_resumed = run.is_whole_store and not run.deletes
+            reason = _WRITTEN_MEANWHILE if is_resumed else _SURPLUS
+            bucket.report_surplus(reason, key, copy, is_loss=is_resumed)
 
 
 async def _copy_missing(

@@ -20,9 +20,14 @@ from cli.migrate.store.plan import (
     is_backup,
     is_being_restored,
     is_copy_of,
+    is_partial,
+    is_put_back,
+    is_restored,
     judge_store,
+    marks_restore,
     plan_provenance,
     plan_settings,
+    with_provenance,
     without_lifted_denials,
     without_outdated_retention,
 )
@@ -31,6 +36,7 @@ from cluster.admin.api.buckets import SetBucketDedup
 from cluster.base.errors import ConfigError
 from ext.backup.settings import list_connections, portable_part
 from s3.buckets.encryption import BucketEncryption
+from s3.buckets.history import with_versioning_begun
 from s3.buckets.settings import BucketSettings, decode_settings, encode_settings
 from s3.remote import RemoteError, RemoteS3
 
@@ -47,6 +53,10 @@ _HALF_RESTORED = (
     "The restore of this bucket has not ended, so it is not copied over its backup. Repeat the restore. If an object "
     "cannot be restored, delete it from the backup first."
 )
+_PARTIAL = (
+    "The first backup of this bucket was interrupted, so it lacks its policy, its other settings and perhaps objects, "
+    "and is not restored. Create the bucket with its settings, and copy the objects with an S3 client."
+)
 _NO_BACKUP = "The source has no backup of this bucket. With BUCKET, --whole-store only restores."
 _NO_ACCOUNT = (
     "The target does not have the account of this bucket, or only a later one of the same name. Restore the whole "
@@ -55,6 +65,10 @@ _NO_ACCOUNT = (
 _IN_USE = (
     "The target has objects in this bucket, so nothing was changed. With --accept-source, the backup replaces them, "
     "and what was written since is deleted."
+)
+_CHANGED_MEANWHILE = (
+    "These differ from the backup and stay as they are, because they may have been changed since the restore began. "
+    "--accept-source replaces them."
 )
 _CONNECTION = (
     "Connections to other systems are not copied, because both stores would then act on them. Keep them in a "
@@ -126,20 +140,26 @@ class StoreCopy:
         self._report_connections("", self._source.description.connections)
         if self._source.description.tokens:
             report.add(Finding(is_loss=False, reason=_TOKENS, subject="admin tokens"))
-        async with self._reporting("quotas"):
-            await self._limits.remove_surplus_quotas()
-        for kind in get_args(api.IdentityKind):
-            async with self._reporting(f"identities of the kind {kind}"):
-                await self._copy_identities(kind)
-        async with self._reporting("encryption keys"):
-            await self._limits.copy_encryption_keys()
+        is_resumed = any(map(self._is_resumed, self._source.buckets))
+        if is_resumed:
+            await self._compare_identities()
+        else:
+            await self._copy_identities()
         run = attrs.evolve(self._run, lift_quotas=self._limits.lift_quotas)
-        for name in self._source.buckets:
-            await self._copy_bucket(run, name)
+        for name, original in self._source.buckets.items():
+            if is_resumed and is_restored(self._target.buckets.get(name), original):
+                self._copied.add(name)
+            else:
+                await self._copy_bucket(run, name)
         async with self._reporting("quotas"):
             await self._limits.copy_quotas(self._copied)
         for name in sorted(self._target.buckets.keys() - self._source.buckets.keys()):
             report.add(Finding(is_loss=True, reason=SURPLUS_BUCKET, bucket=name))
+
+    def _is_resumed(self, name: str) -> bool:
+        """Returns whether an earlier run has begun to restore a bucket, which applications may have used since."""
+        copy = self._target.buckets.get(name)
+        return copy is not None and is_being_restored(copy) and not self._run.accepts_source
 
     async def _restore_alone(self, name: str) -> None:
         """Restores a bucket, and leaves the identities, their quotas and the encryption keys as they are."""
@@ -165,12 +185,15 @@ class StoreCopy:
         copy = self._target.buckets.get(name)
         if is_being_restored(original):
             run.report.add(Finding(is_loss=True, reason=_HALF_RESTORED, bucket=name))
+        elif is_partial(original):
+            run.report.add(Finding(is_loss=True, reason=_PARTIAL, bucket=name))
         elif copy is not None and copy.owner_id != original.owner_id:
             run.report.add(Finding(is_loss=True, reason=_OTHER_OWNER, bucket=name))
         else:
             if copy is not None and (run.accepts_source or is_copy_of(copy, original)):
                 async with self._reporting(f"settings of {name}"):
                     await self._clear_the_way(name)
+            run = attrs.evolve(run, deletes=not self._is_resumed(name))
             await migrate_bucket(run, name, self._prepare_bucket, self._finish_bucket)
 
     async def _clear_the_way(self, name: str) -> None:
@@ -183,7 +206,25 @@ class StoreCopy:
         if interim != actual:
             await self._limits.change(api.ImportBucketSettings(name, encode_settings(interim)))
 
-    async def _copy_identities(self, kind: api.IdentityKind) -> None:
+    async def _copy_identities(self) -> None:
+        async with self._reporting("quotas"):
+            await self._limits.remove_surplus_quotas()
+        for kind in get_args(api.IdentityKind):
+            async with self._reporting(f"identities of the kind {kind}"):
+                await self._copy_kind(kind)
+        async with self._reporting("encryption keys"):
+            await self._limits.copy_encryption_keys()
+
+    async def _compare_identities(self) -> None:
+        for kind in get_args(api.IdentityKind):
+            subject = f"identities of the kind {kind}"
+            async with self._reporting(subject):
+                changes = await _transfer(self._source, self._target, kind, is_dry_run=True)
+                if changes.changed or changes.problems:
+                    finding = Finding(is_loss=True, reason=_CHANGED_MEANWHILE, subject=subject)
+                    self._run.report.add(finding)
+
+    async def _copy_kind(self, kind: api.IdentityKind) -> None:
         report = self._run.report
         changes = await _transfer(self._source, self._target, kind, is_dry_run=self._run.is_dry_run)
         report.counts.identity_changes += changes.changed
@@ -200,7 +241,9 @@ class StoreCopy:
             await self._limits.change(SetBucketDedup(name, enabled=dedup))
         if bucket.stored_provenance is None or self._chosen:
             bucket.provenance = self._unfinished_provenance(name)
-        if not bucket.is_new:
+        if not (
+            bucket.is_new or bucket.is_from_backup
+        ):  # applications may write to a restored bucket
             bucket.lift_encryption = _DefaultEncryption(self._target, self._limits, name).lift
         if self._chosen:
             await self._limits.lift_bucket_quota(name)
@@ -216,11 +259,10 @@ class StoreCopy:
         outline = self._source.buckets[name]
         original = await _read_settings(self._source, name)
         self._report_connections(name, list_connections(original))
-        is_whole = not (bucket.has_gaps or bucket.has_failed_keys)
-        unfinished = None if is_whole else self._unfinished_provenance(name)
-        wanted = plan_settings(
-            original, outline.created_ms, self._source.server.now(), unfinished=unfinished
-        )
+        wanted = plan_settings(original, outline.created_ms, self._source.server.now())
+        if is_put_back(self._target.buckets.get(name), outline):
+            # A rewind dates the restored versions by their arrival, and would delete their keys.
+            wanted = with_versioning_begun(wanted, self._target.server.now())
         if wanted.lifecycle:
             reason = _RESUMED if is_backup(outline) else _PAUSED
             self._run.report.add(Finding(is_loss=False, reason=reason, bucket=name))
@@ -230,11 +272,19 @@ class StoreCopy:
         if actual.lock.enabled and not wanted.lock.enabled:
             bucket.report(_LOCKED, "")
             wanted = replace(wanted, lock=actual.lock)
-        if wanted != portable_part(actual):
-            await self._limits.change(api.ImportBucketSettings(name, encode_settings(wanted)))
+        is_whole = not (bucket.has_gaps or bucket.has_failed_keys)
+        # A restore stays marked until its last step, because a later run skips what has been restored.
+        is_marked = is_backup(outline) and (marks_restore(bucket.provenance) or not is_whole)
+        interim = (
+            with_provenance(wanted, self._unfinished_provenance(name)) if is_marked else wanted
+        )
+        if interim != portable_part(actual):
+            await self._limits.change(api.ImportBucketSettings(name, encode_settings(interim)))
         await copy_access(bucket, self._source, self._target)
         if not bucket.is_suspended:  # it reports if the target cannot be suspended
             await copy_versioning(bucket)
+        if is_marked and is_whole:
+            await self._limits.change(api.ImportBucketSettings(name, encode_settings(wanted)))
 
     def _report_connections(self, bucket: str, subjects: Iterable[str]) -> None:
         is_loss = not self._skips_connections

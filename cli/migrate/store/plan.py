@@ -20,6 +20,7 @@ _RESTORING = (
 )
 _WITH_STORE = "1"
 _ALONE = "alone"  # such a bucket does not show that the rest of its store may be overwritten
+_PARTIAL = "partial"  # the field that marks a bucket in a backup until it has its settings
 
 
 def judge_store(
@@ -35,7 +36,12 @@ def judge_store(
         is_resumed = _provenance_of(target[name]).settings.get(_RESTORING) == _WITH_STORE
         if is_resumed or not is_backup(source[name]):
             return True
-    return None if all(bucket.is_empty for bucket in target.values()) else False
+    is_original = any(
+        is_put_back(target.get(name), bucket) or is_restored(target.get(name), bucket)
+        for name, bucket in source.items()
+    )
+    is_empty = all(bucket.is_empty for bucket in target.values())
+    return None if is_empty and not is_original else False
 
 
 def is_copy_of(copy: BucketOutline, original: BucketOutline) -> bool:
@@ -49,7 +55,27 @@ def _provenance_of(bucket: BucketOutline) -> Provenance:
 
 def is_being_restored(bucket: BucketOutline) -> bool:
     """Returns whether a restore of a bucket has begun, and has not copied all of it."""
-    return _RESTORING in _provenance_of(bucket).settings
+    return marks_restore(_provenance_of(bucket))
+
+
+def marks_restore(provenance: Provenance | None) -> bool:
+    """Returns whether a provenance is that of an unfinished restore."""
+    return provenance is not None and _RESTORING in provenance.settings
+
+
+def is_partial(bucket: BucketOutline) -> bool:
+    """Returns whether the first backup of a bucket has ended before its settings were copied."""
+    return _PARTIAL in _provenance_of(bucket).settings
+
+
+def is_restored(copy: BucketOutline | None, backup: BucketOutline) -> bool:
+    """Returns whether the restore of a backup into a bucket has ended."""
+    return copy is not None and is_copy_of(copy, backup) and not is_being_restored(copy)
+
+
+def is_put_back(target: BucketOutline | None, source: BucketOutline) -> bool:
+    """Returns whether a backup is restored into the very bucket of which it was made."""
+    return target is not None and is_backup(source) and is_copy_of(source, target)
 
 
 def is_backup(bucket: BucketOutline) -> bool:
@@ -65,18 +91,16 @@ def _paused_rules(provenance: str) -> int | None:
 def plan_provenance(original: BucketOutline, *, is_alone: bool) -> Provenance:
     """Returns the provenance of an unfinished copy, which is a backup even if its settings never arrive."""
     if not is_backup(original):
-        return Provenance(original.created_ms, {BACKUP: "0"})
+        return Provenance(original.created_ms, {BACKUP: "0", _PARTIAL: "1"})
     return Provenance(original.created_ms, {_RESTORING: _ALONE if is_alone else _WITH_STORE})
 
 
-def plan_settings(
-    original: BucketSettings, created_ms: int, now: float, *, unfinished: Provenance | None = None
-) -> BucketSettings:
+def plan_settings(original: BucketSettings, created_ms: int, now: float) -> BucketSettings:
     """Returns the settings for the copy of a bucket that was created at this time.
 
     A backup gets its lifecycle rules disabled, because it must lose only what its source has lost. Its provenance notes
-    which of them were enabled, and a restore enables those again. A restore that has left something out keeps
-    the provenance `unfinished`. The copy also learns how far back it can be rewound. `now` is in seconds since 1970.
+    which of them were enabled, and a restore enables those again. The copy also learns how far back it can be
+    rewound. `now` is in seconds since 1970.
     """
     stored = PROVENANCE_SETTING.within(original)
     paused = None if stored is None else _paused_rules(stored.text)
@@ -85,7 +109,7 @@ def plan_settings(
             replace(rule, enabled=rule.enabled or bool(paused >> number & 1))
             for number, rule in enumerate(original.lifecycle)
         ]
-        provenance = unfinished or Provenance(created_ms)
+        provenance = Provenance(created_ms)
     else:
         rules = [
             rule for rule in map(_without_transitions, original.lifecycle) if _has_action(rule)
@@ -95,6 +119,11 @@ def plan_settings(
         provenance = Provenance(created_ms, {BACKUP: f"{paused:x}"})
     history = history_for_copy(original, created_ms if stored is None else 0, now)
     settings = with_history(replace(portable_part(original), lifecycle=tuple(rules)), history)
+    return with_provenance(settings, provenance)
+
+
+def with_provenance(settings: BucketSettings, provenance: Provenance) -> BucketSettings:
+    """Returns the settings with another provenance."""
     return PROVENANCE_SETTING.set_to(StoredProvenance(provenance.encode()))(settings)
 
 

@@ -34,6 +34,8 @@ def store(created_ms, provenance="", *, is_empty=False):
         (store(2, "created=1&backup=0"), store(3, "created=2"), False),  # it has ended
         (store(3, "created=2"), store(2, "created=3&backup=0"), True),  # it was accepted
         (store(2, "created=1&backup=0"), store(1), False),  # the sides are exchanged
+        (store(2, "created=1&backup=0"), store(1, is_empty=True), False),
+        (store(2, "created=1&backup=0"), store(3, "created=2", is_empty=True), False),
         (store(2, "created=3&backup=0"), store(3, "created=2"), False),  # likewise, after a restore
         (store(1, "created=2&backup=zz"), store(2, "created=1"), True),  # a client has set that
     ],

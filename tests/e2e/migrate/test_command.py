@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from tests.e2e.migrate.whole_store import add_application, signed_by, subjects
 from tests.support.e2e.client import Client
 from tests.support.e2e.node import running_node
 from tests.support.migrate.stores import (
@@ -129,6 +130,14 @@ def test_object_ownership_is_carried_over_and_the_acl_of_an_object_is_named(stor
     assert controls == {"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}
     old.put_object_acl(**at, Key="public", ACL="private")
     assert migrate(*stores.nodes, "granting")["findings"] == []
+
+
+def test_an_acl_that_names_only_another_account_is_named(stores):
+    source, _ = stores.nodes
+    with closing(connect(signed_by(source, add_application(source, "reader", "other")))) as s3:
+        grant = f"id={s3.list_buckets()['Owner']['ID']}"
+    stores.old.create_bucket(Bucket="foreign", ObjectOwnership="ObjectWriter", GrantRead=grant)
+    assert subjects(migrate(*stores.nodes, "foreign", status=1)) == ["acl"]
 
 
 def test_uuids_are_kept_and_a_null_version_is_replaced_by_the_next(stores):

@@ -1,10 +1,11 @@
 """What a restored store or bucket keeps of the original, and what a backup does when the target refuses a write."""
 
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from types import SimpleNamespace
 
 import pytest
+from botocore.exceptions import ClientError
 
 from cli.client import send_request
 from cluster.admin.api import buckets, iam, ldap, rewind
@@ -14,6 +15,7 @@ from tests.e2e.migrate.whole_store import (
     add_application,
     changes_of,
     copy_store,
+    kill_when,
     new_store,
     policy_text,
     read_store,
@@ -105,6 +107,89 @@ def test_a_bucket_that_is_restored_alone_does_not_make_the_store_a_copy(stores):
     assert later.access_key in [key.access_key for key in keys]
 
 
+def keys_in(s3, bucket):
+    with suppress(ClientError):
+        page = s3.list_objects_v2(Bucket=bucket)
+        return [entry["Key"] for entry in page.get("Contents", [])]
+    return []
+
+
+def fill_large(s3):
+    s3.create_bucket(Bucket="large")
+    keys = [f"{number:03}" for number in range(200)]
+    for key in keys:
+        s3.put_object(Bucket="large", Key=key, Body=b"data")
+    return keys
+
+
+def test_a_bucket_whose_first_backup_was_killed_is_not_restored_without_its_settings(
+    stores, tmp_path
+):
+    fill_large(stores.s3)
+    with closing(connect(signed_by(stores.backup, stores.pair))) as s3:
+        kill_when(stores.store, stores.backup, lambda: keys_in(s3, "large"))
+    with new_store(tmp_path / "new") as new:
+        assert subjects(copy_store(stores.backup, new, status=1)) == ["large"]
+        assert len(send_request(new.state, buckets.ListAllBuckets())) == 1
+        copy_store(stores.store, stores.backup)
+        copy_store(stores.backup, new, "large")
+
+
+def test_a_killed_restore_leaves_the_default_encryption_in_force(stores):
+    s3 = stores.s3
+    keys = fill_large(s3)
+    default = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+    s3.put_bucket_encryption(Bucket="large", ServerSideEncryptionConfiguration=default)
+    copy_store(stores.store, stores.backup)
+    s3.delete_objects(Bucket="large", Delete={"Objects": [{"Key": key} for key in keys]})
+    kill_when(stores.backup, stores.store, lambda: keys_in(s3, "large"), "large")
+    assert (
+        s3.put_object(Bucket="large", Key="000", Body=b"data")["ServerSideEncryption"] == "AES256"
+    )
+    copy_store(stores.backup, stores.store, "large", "--accept-source")
+    assert keys_in(s3, "large") == keys
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_a_resumed_restore_keeps_what_was_written_or_revoked_meanwhile(stores, tmp_path, is_alone):
+    revoked = add_application(stores.store, "leak")
+    keys = fill_large(stores.s3)
+    copy_store(stores.store, stores.backup)
+    chosen = ["large"] if is_alone else []
+    with (
+        new_store(tmp_path / "new") as new,
+        closing(connect(signed_by(new, stores.pair))) as s3,
+    ):
+        if is_alone:
+            copy_store(stores.backup, new)
+            s3.delete_objects(Bucket="large", Delete={"Objects": [{"Key": key} for key in keys]})
+            s3.delete_bucket(Bucket="large")
+        kill_when(stores.backup, new, lambda: keys_in(s3, "large"), *chosen)
+        for name in "data", "large":
+            s3.put_object(Bucket=name, Key="later", Body=b"data")
+        send_request(new.state, iam.RemoveAccessKey(revoked.access_key))
+        send_request(new.state, iam.CreateEncryptionKey("later"))
+
+        report = copy_store(stores.backup, new, *chosen, status=1)
+        assert all("--accept-source" in group["reason"] for group in report["findings"])
+        assert keys_in(s3, "data") == ["a", "later"]
+        assert keys_in(s3, "large") == [*keys, "later"]
+        access_keys = send_request(new.state, iam.ListAccessKeys())
+        assert revoked.access_key not in [key.access_key for key in access_keys]
+        assert not any(key.disabled for key in send_request(new.state, iam.ListEncryptionKeys()))
+        copy_store(new, stores.backup, "--accept-source")  # the restore has ended
+
+
+def test_a_version_that_a_restore_cannot_delete_does_not_block_later_backups(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    s3.put_object(Bucket="locked", Key="a", Body=b"old")
+    copy_store(store, backup)
+    s3.put_object(Bucket="locked", Key="a", Body=b"new", ObjectLockLegalHoldStatus="ON")
+    assert subjects(copy_store(backup, store, "locked", "--accept-source", status=1)) == ["locked"]
+    assert copy_store(store, backup)["counts"]["copied_versions"] == 1
+
+
 def mark():
     time.sleep(0.01)
     time_ms = time.time_ns() // 1_000_000
@@ -144,6 +229,18 @@ def test_a_restored_bucket_is_rewound_like_its_original(stores, tmp_path):
         copy_store(stores.backup, new)
         for node in stores.backup, new:
             assert [plan_rewind(node, *case) for case in cases] == original
+
+
+def test_a_rewind_does_not_delete_what_a_restore_has_put_back(stores):
+    s3 = stores.s3
+    set_versioning(s3)
+    version_id = s3.put_object(**DATA, Key="k", Body=b"data")["VersionId"]
+    present_ms = mark()
+    copy_store(stores.store, stores.backup)
+    s3.delete_object(**DATA, Key="k", VersionId=version_id)
+    copy_store(stores.backup, stores.store, "data", "--accept-source")
+    assert plan_rewind(stores.store, present_ms, "k") == 409
+    assert plan_rewind(stores.store, mark(), "k") == []
 
 
 def test_versions_keep_their_ids_beside_a_null_version(stores, tmp_path):

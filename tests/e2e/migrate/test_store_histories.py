@@ -14,12 +14,12 @@ from tests.e2e.migrate.whole_store import (
     add_application,
     changes_of,
     copy_store,
+    kill_when,
     new_store,
     read_store,
     signed_by,
 )
 from tests.support.migrate.stores import connect, migration
-from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -45,15 +45,6 @@ def test_a_restored_backup_equals_the_original(tmp_path, seed):
             for rule in original[row["bucket"]]["settings"]["lifecycle"] or ():
                 rule["Status"] = "Disabled"
         assert read_store(backup, history.pairs) == original
-
-
-def kill_when(source, target, has_progressed):
-    with subprocess.Popen(**migration(source, target, *WHOLE, "--parallel=1")) as command:
-        try:
-            block_until(has_progressed)
-        finally:
-            command.kill()
-    assert command.returncode < 0
 
 
 def test_a_backup_and_a_restore_can_be_killed_and_repeated(tmp_path):

@@ -4,6 +4,7 @@ import json
 import random
 import socket
 import socketserver
+import subprocess
 import threading
 from contextlib import closing, contextmanager, suppress
 from types import SimpleNamespace
@@ -28,6 +29,7 @@ from tests.support.migrate.stores import (
     run_to_end,
     snapshot,
 )
+from tests.support.waiting import block_until
 
 WHOLE = ("--whole-store", "--delete")
 ACCOUNTS = ("root", "sales", "lab")
@@ -58,6 +60,15 @@ def new_store(directory, settings=None):
 
 def copy_store(source, target, *more, status=0):
     return migrate(source, target, *WHOLE, *more, status=status)
+
+
+def kill_when(source, target, has_progressed, *more):
+    with subprocess.Popen(**migration(source, target, *WHOLE, "--parallel=1", *more)) as command:
+        try:
+            block_until(has_progressed)
+        finally:
+            command.kill()
+    assert command.returncode < 0
 
 
 def changes_of(report):
