@@ -7,27 +7,33 @@ finds its work in the queues and the layout, so a wake-up that is missed delays 
 """
 
 from collections.abc import Callable
+from enum import Enum, auto
 
 import trio
 
 from cluster.base.wakeups import seconds_to_beat
 
 LONGEST_REST_SECONDS = 60.0  # the safety net; at this interval, all tasks run a round in any case
-_UNSTEADY_SHARE = (
-    0.2  # of the time since the last activity, for which a task rests in an unsteady cluster
-)
+_OUTAGE_SHARE = 0.2  # of the time since the last activity, for which a task rests during an outage
+
+
+class ClusterCondition(Enum):
+    """Decides how long tasks rest. Unless it is steady, much work depends on time, or on other nodes."""
+
+    STEADY = auto()
+    OUTAGE = auto()  # a node or a needed drive is down, which may last for days
+    CHANGING = auto()  # a change of the layout is in progress, so no task rests
 
 
 class ActivitySignal:
     """The signal that background work may have arisen. Use it only on the Trio thread.
 
     Attributes:
-        is_steady: Returns False while the cluster has a fault or changes its shape. Rests are short then at first,
-            because much of that work depends on the passing of time, or on the progress of other nodes.
+        condition: Returns the present condition of the cluster.
     """
 
     def __init__(self) -> None:
-        self.is_steady: Callable[[], bool] = lambda: True
+        self.condition: Callable[[], ClusterCondition] = lambda: ClusterCondition.STEADY
         self._next = trio.Event()
 
     def note(self) -> None:
@@ -55,8 +61,11 @@ class ActivityWatch:
         Call it after a round that has left no work, and before the usual interval, which limits the rate of rounds.
         """
         seconds = seconds_to_beat(LONGEST_REST_SECONDS)
-        if not self._activity.is_steady():
-            seconds = min(seconds, _UNSTEADY_SHARE * (trio.current_time() - self._quiet_since))
+        condition = self._activity.condition()
+        if condition is ClusterCondition.CHANGING:
+            seconds = 0.0
+        elif condition is ClusterCondition.OUTAGE:
+            seconds = min(seconds, _OUTAGE_SHARE * (trio.current_time() - self._quiet_since))
         with trio.move_on_after(seconds):
             await self._noted.wait()
         if self._noted.is_set():

@@ -13,7 +13,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.base.activity import ActivityWatch
+from cluster.base.activity import ActivityWatch, ClusterCondition
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, NodeId, RowKey
 from cluster.base.supervision import keep_all_running
@@ -201,13 +201,13 @@ class Healing:
     def _knows_of_gaps(self) -> bool:
         """Returns whether a drive of this node knows that it lacks the layout or rows, or that another drive does.
 
-        The latter counts only in a steady cluster, because the hints for a drive that is down may stay for days.
+        The latter does not count during an outage, because the hints for a drive that is down may stay for days.
         """
         drives = [drive for _, drive in self._held_key_spaces()]
         has_losses = any(drive.lost_rows and drive.lost_rows.losses().ranges for drive in drives)
         has_gaps = any(drive.lacks_rows for drive in drives)
         if not all(drive.is_in_sync for drive in drives):
-            has_gaps |= self._throttle.switch.activity.is_steady()
+            has_gaps |= self._throttle.switch.activity.condition() is not ClusterCondition.OUTAGE
         return has_losses or has_gaps or self._agreement.has_outdated_copies
 
     async def _fill_missing_rows(self) -> tuple[bool, bool]:

@@ -11,6 +11,7 @@ from itertools import count
 
 import trio
 
+from cluster.base.activity import ClusterCondition
 from cluster.base.clock_trust import ClockVerdict
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
@@ -96,7 +97,7 @@ class Core(Coordinator):
         )
         self.background = self._make_background_control(background or BackgroundSwitch())
         self.activity = self.background.switch.activity
-        self.activity.is_steady = self._is_steady
+        self.activity.condition = self._find_condition
         self.store.context.wait_meter.in_cluster = self._count_all_waiting
         self._create_healing()
         self._feed = ChangeFeed(
@@ -259,16 +260,16 @@ class Core(Coordinator):
         """Returns how far this node's wall clock can be trusted now."""
         return self.clock_watch.verdict()
 
-    def _is_steady(self) -> bool:
-        """Returns whether no change of the layout is in progress, and all nodes and needed drives are in service."""
+    def _find_condition(self) -> ClusterCondition:
         layout = self.layout
         is_system_set_moving = layout.system_next or layout.system_previous
         if layout.has_moves or layout.code_change is not None or is_system_set_moving:
-            return False
+            return ClusterCondition.CHANGING
         needed = (*layout.all_drives(), *(entry.ref for entry in usable_drives(layout)))
         drives = (*map(self.layout_drives.drive, needed), *self._own().values())
         are_nodes_up = all(map(self.is_up, layout.members))
-        return are_nodes_up and all(drive.state in ANSWERING for drive in drives)
+        is_in_service = are_nodes_up and all(drive.state in ANSWERING for drive in drives)
+        return ClusterCondition.STEADY if is_in_service else ClusterCondition.OUTAGE
 
     def _count_waiting(self) -> float:
         """Returns the average number of client requests that are waiting in the processes of this node."""
