@@ -40,25 +40,25 @@ class CachedFileOps(FileOps):
 
     def __init__(self) -> None:
         self._file_system: str | None = None  # known once a file has been found
+        self._read_flags = 0
 
     def open_read(self, path: Path) -> int:
         """See FileOps."""
         if self._file_system is None:
             self._file_system = _find_file_system(path)
+            self._read_flags = _READ_FLAGS.get(self._file_system, 0)
         if self._file_system not in _READ_FLAGS:
             raise OSError(errno.EOPNOTSUPP, "opening a file may block")
         return _open_cached(path, _FOR_READING)
 
     def _read_batch(self, fd: int, buffers: Sequence[memoryview | bytearray], offset: int) -> int:
         """Calls the C library, because `os.preadv` takes no flags in a Python that was built for an old one."""
-        assert self._file_system is not None
         vectors = array("L")  # struct iovec
         for buffer in buffers:
             vectors.append(ctypes.addressof(_Start.from_buffer(buffer)))
             vectors.append(len(buffer))
-        flags = _READ_FLAGS[self._file_system]
         count: int = _libc.preadv2(
-            fd, vectors.tobytes(), len(buffers), ctypes.c_long(offset), flags
+            fd, vectors.tobytes(), len(buffers), ctypes.c_long(offset), self._read_flags
         )
         if count < 0:
             raise OSError(ctypes.get_errno(), "the file cannot be read from the cache")
