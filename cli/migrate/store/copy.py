@@ -241,9 +241,8 @@ class StoreCopy:
             await self._limits.change(SetBucketDedup(name, enabled=dedup))
         if bucket.stored_provenance is None or self._chosen:
             bucket.provenance = self._unfinished_provenance(name)
-        if not (
-            bucket.is_new or bucket.is_from_backup
-        ):  # applications may write to a restored bucket
+        # During a restore, applications may write to the bucket.
+        if not (bucket.is_new or bucket.is_from_backup):
             bucket.lift_encryption = _DefaultEncryption(self._target, self._limits, name).lift
         if self._chosen:
             await self._limits.lift_bucket_quota(name)

@@ -15,9 +15,8 @@ from s3.buckets.settings import BucketSettings
 from s3.objects.lock import LockDefaults
 from s3.ops.provenance import PROVENANCE_SETTING, StoredProvenance
 
-_RESTORING = (
-    "restoring"  # the field of a Provenance that marks a bucket until its restore has ended
-)
+# The field of a Provenance that marks a bucket until its restore has ended.
+_RESTORING = "restoring"
 _WITH_STORE = "1"
 _ALONE = "alone"  # such a bucket does not show that the rest of its store may be overwritten
 _PARTIAL = "partial"  # the field that marks a bucket in a backup until it has its settings
