@@ -4,6 +4,7 @@ When a read is late, a hedged read of another shard is started alongside it (Dea
 2013). This is cheap as long as it is rare. A token bucket keeps it rare even when all drives are slow at once.
 """
 
+import math
 from collections import deque
 
 import attrs
@@ -25,6 +26,7 @@ _BURST = 10.0  # capacity of the token bucket, in hedged reads
 class _Drive:
     mean: float  # seconds
     read_at: float  # time of the last sample
+    late_since: float = math.inf  # when the first of an unbroken series of slow reads ended
 
 
 class ReadTimes:
@@ -69,8 +71,9 @@ class ReadTimes:
         # The true latency is at least `seconds`, so the sample may raise the mean, but not lower it.
         if known is None or seconds > known.mean:
             self._update_drive(drive, seconds, now)
-        elif seconds >= self.delay:
-            known.read_at = now  # it was late again, so a slow drive stays slow
+        elif seconds >= self.delay:  # it was late again
+            known.read_at = now
+            self._judge(drive, begun=now - seconds)
 
     def _update_drive(self, drive: DriveId, seconds: float, now: float) -> None:
         """Adds a sample to a drive's moving average, and decides anew whether the drive is slow."""
@@ -80,10 +83,20 @@ class ReadTimes:
         else:
             known.mean += (seconds - known.mean) * _WEIGHT
             known.read_at = now
-        if self._median and known.mean > self.slow_seconds:
-            self._slow.add(drive)
-        else:
+        known.late_since = min(known.late_since, now) if seconds > self.slow_seconds else math.inf
+        self._judge(drive, begun=now - seconds)
+
+    def _judge(self, drive: DriveId, *, begun: float) -> None:
+        """Decides whether a drive is slow, after a read that began at `begun`.
+
+        A busy process delays all its reads at once. So a drive becomes slow only by a read that began after another
+        slow one had ended.
+        """
+        known = self._drives[drive]
+        if not self._median or known.mean <= self.slow_seconds:
             self._slow.discard(drive)
+        elif begun >= known.late_since:
+            self._slow.add(drive)
 
     @property
     def slow_seconds(self) -> float:

@@ -37,6 +37,7 @@ def test_abandoned_reads_do_not_move_the_percentiles():
 def test_a_slow_drive_is_retried_later_and_judged_by_the_new_result():
     times = usual()
     assert not times.is_slow(SLOW, 0.0)
+    times.note_given_up(SLOW, 0.5, 0.5)
     times.note_given_up(SLOW, 0.5, 1.0)
     assert times.is_slow(SLOW, 1.0)
     assert times.is_slow(SLOW, 11.0)
@@ -46,6 +47,17 @@ def test_a_slow_drive_is_retried_later_and_judged_by_the_new_result():
     for _ in range(20):
         times.note(SLOW, 0.002, 13.0)
     assert not times.is_slow(SLOW, 13.0)
+
+
+def test_one_stall_that_delays_all_reads_of_a_drive_does_not_mark_it_as_slow():
+    times = usual()
+    for now in 1.0, 1.01, 1.02:
+        times.note(SLOW, 0.5, now)
+    times.note(SLOW, 0.002, 1.1)
+    times.note(SLOW, 0.5, 2.0)
+    assert not times.is_slow(SLOW, 2.0)
+    times.note(SLOW, 0.5, 3.0)
+    assert times.is_slow(SLOW, 3.0)
 
 
 def test_a_short_wait_does_not_mark_a_drive_as_slow():
