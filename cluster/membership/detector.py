@@ -64,9 +64,9 @@ class FailureDetector:
         return due_at + timeout
 
     @property
-    def is_prompt(self) -> bool:
-        """Whether the peer is up, and its recent answers have been so fast that it has the shortest timeout."""
-        return self.is_up and self.patience.seconds <= self._settings.ping_timeout_seconds
+    def is_slow(self) -> bool:
+        """Whether the peer is up, but its recent answers have been so late that its timeout has grown."""
+        return self.is_up and self.patience.seconds > self._settings.ping_timeout_seconds
 
     def is_suspect(self, now: float) -> bool:
         """Returns whether the peer has been down continuously for `suspect_seconds`."""

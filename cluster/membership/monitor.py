@@ -111,9 +111,9 @@ class PeerMonitor:
         return self._pinged_at + self._settings.rest_seconds
 
     def _alert_if_needed(self) -> None:
-        """Keeps the pings going while an RPC waits for the peer, or while it is down, slow or otherwise of interest."""
+        """Keeps the pings going while an RPC waits for the peer, or while it is slow or otherwise of interest."""
         is_awaited = self._watchers > 0 or bool(self._while_up)
-        if is_awaited or not self.detector.is_prompt or not self._may_rest():
+        if is_awaited or self.detector.is_slow or not self._may_rest():
             self.stay_alert()
 
     async def _await_answer(self, ping: Callable[[], Awaitable[None]]) -> None:
@@ -192,12 +192,12 @@ class PeerMonitor:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the pings rest, and the last one is not recent.
+        """Whether the pings rest, and the last one, which the peer has answered, is not recent.
 
         The margin of half a turn lets one node follow the pings of another, without answering their echoes.
         """
         age = trio.current_time() - self._pinged_at
-        return self._is_resting and age > self._settings.ping_seconds / 2
+        return self._is_resting and self.detector.is_up and age > self._settings.ping_seconds / 2
 
     def refresh(self) -> None:
         """Pings the peer at once if what is known of it is outdated."""

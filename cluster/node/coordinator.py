@@ -149,6 +149,7 @@ class Coordinator(abc.ABC):
             name_of=lambda node: name_of(self.layout, node),
             on_excluded=self.excluded.set,
             on_still_down=self.peers.stay_alert,  # so that votes and a second failure show at once
+            is_offline=self.peers.is_offline,
             is_told=self._is_told,
             on_news=self._on_peer_news,
             on_commits=self._on_peer_commits,

@@ -66,7 +66,9 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     on_rumors: Callable[[NodeId, Rumors], None] = lambda _node, _rumors: None
     on_excluded: Callable[[], None] = lambda: None  # a peer has refused this node with EXCLUDED
     name_of: Callable[[NodeId], str] = str  # a node's display name
-    on_still_down: Callable[[], None] = lambda: None  # called at each turn while a peer is down
+    # Called at each turn while a peer is down, until a majority has marked it as offline.
+    on_still_down: Callable[[], None] = lambda: None
+    is_offline: Callable[[NodeId], bool] = lambda _: False
     is_told: Callable[[NodeId], bool] = lambda _: False  # see PeerMonitor
     on_news: Callable[[], None] = lambda: None  # likewise; also for a drive's state or a refusal
     on_commits: Callable[[], None] = lambda: None  # a pong shows new commits
@@ -247,9 +249,14 @@ class RemoteNode:
     def _may_rest(self) -> bool:
         """Returns whether the peer is calm, all its drives are in service, and no register operation is open.
 
-        The pings of a gateway never rest, since it exists only under load.
+        The pings of a gateway never rest, since it exists only under load. Those of a peer that is down rest once it
+        is offline: when it returns, it pings this node.
         """
-        if self._me.is_gateway or not self._is_calm or any(map(len, self._streams.values())):
+        if self._me.is_gateway or any(map(len, self._streams.values())):
+            return False
+        if not self.is_up:
+            return self._me.is_offline(self.peer)
+        if not self._is_calm or not all(map(self._me.is_offline, self.monitor.detector.suspects)):
             return False
         return all(state is DriveState.ACTIVE for state in self._states.values())
 
@@ -534,7 +541,8 @@ class RemoteNode:
         """
         if not self.is_up:
             self._disconnect(began_at)
-            self._me.on_still_down()
+            if not self._me.is_offline(self.peer):
+                self._me.on_still_down()
             if self._clock_read_at < began_at:
                 self.wall_clock = None
         for stream in self._streams.values():
@@ -545,5 +553,4 @@ def _shows_calm(pong: rpc.Pong, wall_ms: int) -> bool:
     """Returns whether a peer reports nothing whose end this node, with the time `wall_ms`, should notice at once."""
     is_working = pong.waiting_thousandths > 0 or pong.is_repairing
     has_wrong_clock = pong.jumped_ms != 0 or abs(pong.wall_ms - wall_ms) > MAX_SKEW_MS
-    has_rumors = bool(pong.rumors.suspects or pong.rumors.layout)
-    return not (is_working or has_wrong_clock or has_rumors or pong.may_be_copy)
+    return not (is_working or has_wrong_clock or pong.rumors.layout or pong.may_be_copy)

@@ -80,6 +80,10 @@ class Peers:
         peers = self._detectors()
         return node in peers and not is_offline(node, peers, trio.current_time())
 
+    def is_offline(self, node: NodeId) -> bool:
+        """Returns whether a majority has marked a peer as offline, or it is down and has a successor."""
+        return node != self._me and not self.is_routable(node)
+
     def list_suspects(self) -> tuple[NodeId, ...]:
         """Returns the members that have been down for so long that this node votes to mark them offline."""
         now = trio.current_time()

@@ -14,7 +14,7 @@ from tests.support.e2e.process_usage import exact_cpu_seconds, family
 from tests.support.s3.multipart import listing
 
 _PARTS = 8
-_SETTLE_SECONDS = 45
+_SETTLE_SECONDS = 120  # until the node is offline, and the scans that its loss has hurried are over
 
 
 def chores(bench):
@@ -92,7 +92,7 @@ def _measure_outage(bench, loaded):
     def measure_rest(prefix):
         loaded.put_many(prefix, 60, 100 * KIB, 3)
         time.sleep(_SETTLE_SECONDS)
-        return _count_cpu_us([first, second], lambda: time.sleep(1), 20)
+        return _count_cpu_us([first, second], lambda: time.sleep(1), 60)
 
     healthy_us = measure_rest("before-")
     third.kill()

@@ -59,6 +59,22 @@ def test_idle_nodes_ping_each_other_four_times_a_minute(monkeypatch):
     assert 3 * directed_pairs <= requests["Ping"] <= 5 * directed_pairs
 
 
+@pytest.mark.parametrize("seconds", [100, 105, 110])
+def test_the_pings_rest_during_a_long_outage_and_the_return_shows_at_once(seconds):
+    async def work(world, core, bucket):
+        world.cut_off(THIRD)
+        await trio.sleep(seconds - 30)
+        assert core.peers.is_offline(THIRD)
+        pongs = core.peers.node(SECOND).view.pongs
+        await trio.sleep(30)
+        assert core.peers.node(SECOND).view.pongs - pongs <= 5
+        world.network.heal()
+        with trio.fail_after(2 * TIMEOUT_SECONDS):
+            await world.settle()
+
+    run_at_rest(work)
+
+
 @pytest.mark.parametrize("phase", PHASES)
 def test_a_silent_failure_shows_without_any_request(phase):
     async def work(world, core, bucket):
