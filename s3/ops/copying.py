@@ -1,6 +1,5 @@
 """CopyObject and UploadPartCopy, which read the source and store its bytes again, unless they can share them."""
 
-import hashlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -55,6 +54,7 @@ from s3.objects.metadata import (
     part_with_checksums,
     with_checksum,
 )
+from s3.ops.copy_digests import CopyDigests, find_md5
 from s3.ops.multipart import (
     UploadPart,
     default_hasher,
@@ -185,26 +185,6 @@ async def open_copy_source(
                 await source.aclose()
 
 
-class _CopyDigests:
-    """The hashers that compute the ETag and the checksum of a copy as its bytes are read."""
-
-    def __init__(self, algorithm: Algorithm | None) -> None:
-        self._md5 = hashlib.md5(usedforsecurity=False)
-        self._algorithm = algorithm
-        self._checksum = None if algorithm is None else algorithm.new()
-        self.digests = [self._md5] if self._checksum is None else [self._md5, self._checksum]
-
-    @property
-    def etag(self) -> str:
-        return self._md5.hexdigest()
-
-    @property
-    def checksum(self) -> tuple[Algorithm, bytes] | None:
-        if self._algorithm is None or self._checksum is None:
-            return None
-        return self._algorithm, self._checksum.digest()
-
-
 def _copy_result(root: str, etag: str, mtime_ms: int, checksum: str) -> Response:
     modified = element("LastModified", timestamp(mtime_ms))
     return xml_response(root, f'{modified}<ETag>"{etag}"</ETag>{checksum}')
@@ -313,7 +293,8 @@ class _Copy:
         """Reads the source, and stores its bytes again."""
         source = self.original.version
         inherited = ALGORITHMS.get(decode(source.attributes).checksum, DEFAULT_ALGORITHM)
-        hashers = _CopyDigests(self.algorithm or inherited)
+        known_md5 = await find_md5(self.original, 0, source.size)
+        hashers = CopyDigests(self.algorithm or inherited, known_md5)
 
         def summarize(_size: int) -> BodySummary:
             attributes = encode(with_checksum(self.meta, hashers.checksum))
@@ -464,7 +445,7 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
     start, stop = (0, size) if span is None else parse_copy_range(span, size)
     if stop - start > MAX_PUT_BYTES:
         raise S3Error("EntityTooLarge", ProposedSize=stop - start, MaxSizeAllowed=MAX_PUT_BYTES)
-    hashers = _CopyDigests(ALGORITHMS.get(opened.checksum))
+    hashers = CopyDigests(ALGORITHMS.get(opened.checksum), await find_md5(original, start, stop))
     default = default_hasher(opened)
     digests = hashers.digests if default is None else [*hashers.digests, default]
 

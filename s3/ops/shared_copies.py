@@ -3,7 +3,6 @@
 Every function returns None if the copy cannot be made in this way. The caller then copies the bytes.
 """
 
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -20,19 +19,18 @@ from cluster.objects.model import (
     Object,
     Part,
     PartChoice,
-    PartOutline,
     Precondition,
     PutRequest,
     Version,
 )
 from cluster.objects.write.dedup import can_share
 from s3.objects.metadata import ObjectMeta, PartMeta, decode, decode_part, encode
+from s3.ops.copy_digests import MD5_ETAG, find_whole_part
 from s3.protocol.checksums import DEFAULT_ALGORITHM, Algorithm
 from s3.request import Context
 
 _PARTS_AT_ONCE = 8
 _ABORT_SECONDS = 10
-_MD5 = re.compile(r"[0-9a-f]{32}")
 
 
 class _NoBytes:
@@ -106,8 +104,8 @@ async def whole_part_request(
     """Returns the request that adds the bytes start..stop-1 of an object to an upload, if they are one whole part."""
     if not _may_share(bucket, source, upload):
         return None
-    part = await _find_part(source, start, stop)
-    if not (isinstance(part, Part) and can_share(bucket, part) and _MD5.fullmatch(part.etag)):
+    part = await find_whole_part(source, start, stop)
+    if not (isinstance(part, Part) and can_share(bucket, part) and MD5_ETAG.fullmatch(part.etag)):
         return None
     if source.version.upload_id is None:
         old = decode(source.version.attributes)
@@ -137,11 +135,3 @@ async def _shareable_parts(bucket: Bucket, source: Object, target: ObjectMeta) -
     parts = await source.parts()
     shareable = [part for part in parts if isinstance(part, Part) and can_share(bucket, part)]
     return shareable if len(shareable) == len(parts) else ()
-
-
-async def _find_part(source: Object, start: int, stop: int) -> PartOutline | None:
-    parts = await source.parts()
-    for index in parts.find_touched(start, stop):
-        if (parts.offsets[index], parts.offsets[index + 1]) == (start, stop):
-            return parts[index]
-    return None

@@ -9,7 +9,7 @@ import trio
 
 from cluster.register import mutations
 from tests.support.objects.local_store import noise, open_store
-from tests.support.s3.client import Client, md5_header
+from tests.support.s3.client import Client, etag, md5_header
 
 MIB = 1 << 20
 
@@ -84,3 +84,19 @@ async def test_the_number_of_open_uploads_of_a_key_is_limited(
         assert (refused.code, "2 open uploads" in refused.message) == ("InvalidRequest", True)
         await client("DELETE", "/bkt/k", f"uploadId={uploads[0]}")
         await client("POST", "/bkt/k", "uploads")
+
+
+@pytest.mark.parametrize("span", [(0, 99_999), (0, 99_998), (1, 99_999)])
+async def test_a_copied_part_has_the_md5_of_its_own_bytes(tmp_path, span):
+    async with open_store(tmp_path) as local:
+        client = Client(local.store)
+        await client("PUT", "/bkt")
+        body = noise(100_000)
+        await client("PUT", "/bkt/source", body=body)
+        source = {"x-amz-copy-source": "bkt/source"}
+        assert (await client("PUT", "/bkt/copy", headers=source)).text("ETag") == etag(body)
+        upload = (await client("POST", "/bkt/parts", "uploads")).text("UploadId")
+        first, last = span
+        source["x-amz-copy-source-range"] = f"bytes={first}-{last}"
+        part = await client("PUT", "/bkt/parts", f"partNumber=1&uploadId={upload}", headers=source)
+        assert part.text("ETag") == etag(body[first : last + 1])
