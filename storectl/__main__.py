@@ -1,5 +1,7 @@
 """Starts the `storectl` command."""
 
+import atexit
+import gc
 import importlib
 import sys
 from contextlib import suppress
@@ -18,7 +20,14 @@ def main() -> None:
     # The arguments are not parsed yet, because the imports for that take most of a command's memory.
     if _WORDS_THAT_RUN_NODES.isdisjoint(sys.argv):
         yield_memory_to_node()
+        _collect_garbage_rarely()
     import_private("cli.main").main(prog_name="storectl")
+
+
+def _collect_garbage_rarely() -> None:
+    """Spares a short command the collections during its imports and at its exit, which take a fifth of its time."""
+    gc.set_threshold(50_000, 2, 2)
+    atexit.register(gc.freeze)
 
 
 def yield_memory_to_node() -> None:
