@@ -54,12 +54,14 @@ class BucketSetting:
         parse: Makes the declared value from a document, or None if that sets nothing. It raises S3Error for an invalid
             one. Documents with the same meaning give equal values.
         removal: The method and the body of the request that removes it.
+        stored_as: Its name in the answer to ListBucketSettings, if that is not `query`.
     """
 
     query: str
     format: Callable[[Any], bytes]
     parse: Callable[[bytes], Any]
     removal: tuple[str, bytes] = ("DELETE", b"")
+    stored_as: str = attrs.Factory(lambda self: self.query, takes_self=True)
 
 
 def _format_versioning(status: str) -> bytes:
@@ -236,13 +238,16 @@ def _value_of(node: Element, schema: ElementSchema) -> Any:
 # access block decides whether a policy is accepted.
 BUCKET_SETTINGS: Mapping[str, BucketSetting] = {
     "versioning": BucketSetting("versioning", _format_versioning, _parse_versioning),
-    "object_lock": BucketSetting("object-lock", _format_lock, _parse_lock),
+    "object_lock": BucketSetting("object-lock", _format_lock, _parse_lock, stored_as="lock"),
     "encryption": BucketSetting("encryption", _format_encryption, _parse_encryption),
-    "ownership": BucketSetting("ownershipControls", _format_ownership, _parse_ownership),
+    "ownership": BucketSetting(
+        "ownershipControls", _format_ownership, _parse_ownership, stored_as="ownership"
+    ),
     "tags": BucketSetting(
         "tagging",
         lambda tags: document("Tagging", tagging_xml(tags)),
         lambda body: parse_tagging(body, MAX_BUCKET_TAGS) or None,
+        stored_as="tags",
     ),
     "lifecycle": _rules(
         "lifecycle",
@@ -267,9 +272,10 @@ BUCKET_SETTINGS: Mapping[str, BucketSetting] = {
         _format_notifications,
         _parse_notifications,
         removal=("PUT", _format_notifications(())),
+        stored_as="notifications",
     ),
     "public_access_block": BucketSetting(
-        "publicAccessBlock", partial(_document_of, _BLOCK), _parse_block
+        "publicAccessBlock", partial(_document_of, _BLOCK), _parse_block, stored_as="has_block"
     ),
     "policy": BucketSetting(
         "policy", lambda policy: json.dumps(policy).encode(), parse_stored_policy

@@ -29,6 +29,7 @@ from cli.declared.model import (
 from cli.declared.values import parse_stored_policy
 from cli.s3_client import S3Refusal, send_s3
 from cluster.admin.api import buckets, groups, iam, providers, remotes, roles, tiers
+from cluster.admin.api.base import AdminError
 from cluster.admin.api.details import EntityDetails
 from cluster.admin.api.inline_policies import GetInlinePolicy, HolderKind
 from cluster.base.ids import LDAP_USER
@@ -156,6 +157,25 @@ def read_buckets(state: Path | None) -> dict[str, DeclaredBucket]:
         row.bucket: DeclaredBucket(account=row.account, quota=_quota_of(row), dedup=row.dedup)
         for row in send_request(state, buckets.ListAllBuckets())
     }
+
+
+def read_whole_buckets(state: Path | None) -> dict[str, DeclaredBucket]:
+    """Returns the buckets with all settings that they have."""
+    try:
+        stored = send_request(state, buckets.ListBucketSettings())
+    except AdminError as error:
+        if error.status not in {403, 404}:  # it only saves requests, so it is not required
+            raise
+        stored = {}
+    whole = {}
+    for name, bucket in read_buckets(state).items():
+        present = [
+            field
+            for field, setting in BUCKET_SETTINGS.items()
+            if name not in stored or setting.stored_as in stored[name]
+        ]
+        whole[name] = replace(bucket, **read_settings(state, name, present))
+    return whole
 
 
 def read_settings(state: Path | None, bucket: str, names: Iterable[str]) -> dict[str, Any]:

@@ -14,7 +14,6 @@ from msgspec import UNSET, UnsetType
 
 from cli.client import send_request, sharing_connection
 from cli.declared import current, destinations, identities
-from cli.declared.bucket_settings import BUCKET_SETTINGS
 from cli.declared.buckets import plan_buckets
 from cli.declared.ldap import plan_ldap, read_ldap
 from cli.declared.model import Declaration, DeclaredLdap
@@ -92,10 +91,7 @@ def _check_references(plan: DeclarationPlan, declaration: Declaration) -> None:
 @sharing_connection()
 def export_declaration(state: Path | None) -> Declaration:
     """Returns the state of a store without its secrets, and without the fields that have their default values."""
-    buckets = {
-        name: msgspec.structs.replace(bucket, **current.read_settings(state, name, BUCKET_SETTINGS))
-        for name, bucket in current.read_buckets(state).items()
-    }
+    buckets = current.read_whole_buckets(state)
     accounts = current.read_accounts(state)
     if not accounts[DEFAULT_ACCOUNT].quota:
         del accounts[DEFAULT_ACCOUNT]

@@ -13,6 +13,7 @@ from cluster.admin.table import built_in_operations
 from cluster.base.errors import ConfigError
 from ext.audit.operations import FEED_OPERATIONS
 from ext.backup.operations import BACKUP_OPERATIONS
+from ext.bucket_settings import LIST_BUCKET_SETTINGS
 from ext.identity.join_tokens import CREATE_JOIN_TOKEN
 from ext.identity.oidc.operations import PROVIDER_OPERATIONS
 from ext.identity.roles.operations import ROLE_OPERATIONS
@@ -56,6 +57,7 @@ def node_operations(
                 CREATE_JOIN_TOKEN,
                 *sharing_operations(find_port, s3_actions),
                 *rewind_operations(lambda: find_port().s3),
+                LIST_BUCKET_SETTINGS,
                 *BACKUP_OPERATIONS,
                 *FEED_OPERATIONS,
                 *FAULT_OPERATIONS,

@@ -72,6 +72,12 @@ class ListBucketUsage(AdminRequest[list[BucketUsage]], frozen=True):
     bucket: str = ""
 
 
+class ListBucketSettings(AdminRequest[dict[str, list[str]]], frozen=True):
+    """Names the settings that each bucket has, such as "versioning", "cors" or "policy", without their content."""
+
+    route = "GET /buckets/settings"
+
+
 class ListAccounts(AdminRequest[list[AccountInfo]], frozen=True):
     """Lists all accounts."""
 

@@ -79,6 +79,7 @@ EVERY_FIELD = {
                     "Expiration": {"Days": 3},
                 }
             ],
+            "website": {"IndexDocument": {"Suffix": "index.html"}},
             "cors": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"], "MaxAgeSeconds": 9}],
             "notifications": [
                 {
