@@ -26,6 +26,26 @@ def divide_shared_space(statuses: Sequence[DriveStatus]) -> list[DriveStatus]:
     return [divide(status) for status in statuses]
 
 
+def limit_shares(shares: Sequence[DriveStatus], listed: Mapping[DriveId, int]) -> list[DriveStatus]:
+    """Keeps the results of `divide_shared_space` within the `listed` capacities while any drive reports no usage.
+
+    The file system of such a drive is unknown, so the drives that share it with that drive have been given its part.
+    """
+    if all(status.usage is not None for status in shares):
+        return list(shares)
+
+    def limit(status: DriveStatus) -> DriveStatus:
+        usage = status.usage
+        capacity = listed.get(status.drive)
+        if usage is None or capacity is None or usage.total <= capacity:
+            return status
+        free = usage.free * capacity // usage.total
+        available = usage.available * capacity // usage.total
+        return replace(status, usage=replace(usage, total=capacity, free=free, available=available))
+
+    return [limit(status) for status in shares]
+
+
 def find_shared_disks(statuses: Iterable[DriveStatus]) -> dict[DriveId, int]:
     """Returns the id of the disk for each drive that is known to share it with another of these drives.
 

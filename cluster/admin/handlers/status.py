@@ -25,7 +25,7 @@ from cluster.base.errors import NotFoundError, StorageFullError, UnavailableErro
 from cluster.base.ids import DriveId, RowKey
 from cluster.base.supervision import run_together
 from cluster.drives.drive import FULL, STAGING, VOTING, Drive, DriveError, DriveStatus
-from cluster.drives.shared_space import divide_shared_space
+from cluster.drives.shared_space import divide_shared_space, limit_shares
 from cluster.erasure.rotation import shard_positions
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import Layout
@@ -170,6 +170,7 @@ def _describe_health(node: Node, layout: Layout, drives: Sequence[DriveStatus]) 
     # One object may use all the free space of a shared file system. In the long run, its drives divide that space.
     with_whole_space = {drive.drive: drive for drive in drives}
     shares = divide_shared_space([drive for drive in drives if drive.drive in members])
+    shares = limit_shares(shares, {entry.drive: entry.capacity for entry in layout.drives})
     with_divided_space = {drive.drive: drive for drive in shares}
     loads = _find_loads(layout)
     return api.SetHealth(

@@ -9,7 +9,7 @@ from cluster.admin.known_drives import (
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState, DriveStatus, DriveUsage
-from cluster.drives.shared_space import divide_shared_space
+from cluster.drives.shared_space import divide_shared_space, limit_shares
 from cluster.topology.changes.positions import PositionRef
 from tests.support.topology.layouts import drive_ref
 
@@ -61,3 +61,15 @@ def test_a_file_system_that_drives_share_counts_once():
     shares = [one.usage for one in divide_shared_space(statuses)]
     assert [one.total for one in shares] == [50, 50, 100, 100, 100]
     assert [one.available for one in shares] == [25, 25, 50, 50, 50]
+
+
+def test_the_part_of_an_absent_drive_does_not_go_to_the_others():
+    present = [
+        known(1, index, "/mnt/d1", total=300, free=150, file_system=7).status for index in (0, 1)
+    ]
+    absent = DriveStatus.missing(drive_ref(1, 2).drive, "it has failed")
+    listed = {status.drive: 100 for status in (*present, absent)}
+    *shares, _ = limit_shares(divide_shared_space([*present, absent]), listed)
+    assert [(one.usage.total, one.usage.available) for one in shares] == [(100, 50)] * 2
+    grown = limit_shares(divide_shared_space(present), listed)
+    assert [one.usage.total for one in grown] == [150, 150]

@@ -43,9 +43,11 @@ def test_an_unknown_tolerance_names_what_it_waits_for(console, tmp_path):
     with running_node(tmp_path, arguments=ADMIN_LISTENER) as node:
         fill_bucket(node, "photos", {})
         node.storectl("heal", "pause").check_returncode()
+        capacity = node.status()["sets"][0]["total_bytes"]
         for number in 1, 2, 3:  # each misses another object
             node.drive(number).rename(tmp_path / "away")
             block_until(lambda: count_active_drives(node) == 5)
+            assert node.status()["sets"][0]["total_bytes"] == capacity
             send_s3(node.state, "PUT", "photos", str(number), body=bytes(1 << 20))
             (tmp_path / "away").rename(node.drive(number))
             block_until(lambda: count_active_drives(node) == 6)
