@@ -3,6 +3,8 @@
 import re
 from datetime import UTC, datetime
 
+from cluster.base.sizes import format_bytes
+
 _SIZE_SHIFTS = {"": 0, "K": 10, "M": 20, "G": 30, "T": 40, "P": 50}
 _DURATION_UNITS = ((86_400, "day"), (3600, "hour"), (60, "minute"))
 
@@ -17,15 +19,8 @@ def escaped(text: str) -> str:
 
 
 def format_size(count: int | None) -> str:
-    """Formats a number of bytes in binary units, such as "1.5 GiB"."""
-    if count is None:
-        return "-"
-    size = float(count)
-    for unit in ("B", "KiB", "MiB", "GiB", "TiB"):
-        if size < 1024:
-            return f"{size:.0f} {unit}" if unit == "B" else f"{size:.1f} {unit}"
-        size /= 1024
-    return f"{size:.1f} PiB"
+    """Formats a number of bytes in binary units, such as "1.5 GiB", or a dash if it is unknown."""
+    return "-" if count is None else format_bytes(count)
 
 
 def parse_size(text: str) -> int:

@@ -9,6 +9,7 @@ import msgspec
 
 from cluster.base.errors import QuotaExceededError
 from cluster.base.ids import BucketId
+from cluster.base.sizes import format_bytes
 from cluster.objects.model import BucketSummary, Quota
 from cluster.objects.quotas.usage import Usage
 
@@ -76,8 +77,10 @@ def check_quota(kind: str, name: str, quota: Quota, used: Usage, added: Usage) -
     """
     size = used.bytes + added.bytes
     if quota.bytes and added.bytes > 0 and size > quota.bytes:
+        # `added` may be only one part or chunk of a large object, so the message cannot tell the resulting size.
         raise QuotaExceededError(
-            f"{kind} {name} may hold {quota.bytes} bytes: it would hold {size}"
+            f"{kind} {name} may hold {format_bytes(quota.bytes)}, and this write would exceed that. Old versions and "
+            "unfinished uploads count, too"
         )
     if quota.objects and added.objects > 0 and used.objects + added.objects > quota.objects:
         raise QuotaExceededError(f"{kind} {name} may hold {quota.objects} objects, and is full")

@@ -3,6 +3,7 @@
 import contextlib
 import hashlib
 import random
+import re
 
 import pytest
 import trio
@@ -46,6 +47,12 @@ def test_a_quota_decides_whether_a_write_fits(quota, added, fits):
     refused = pytest.raises(QuotaExceededError, match="bucket b may hold")
     with contextlib.nullcontext() if fits else refused:
         check_quota("bucket", "b", quota, Usage(60, 7), added)
+
+
+def test_a_refusal_has_a_readable_limit_and_no_size_that_covers_only_one_part():
+    with pytest.raises(QuotaExceededError) as refused:
+        check_quota("bucket", "b", Quota(bytes=20 * MIB), Usage(16 * MIB), Usage(16 * MIB))
+    assert re.findall(r"\d[\d.]* \w+", str(refused.value)) == ["20.0 MiB"]
 
 
 async def used(store, owner="root"):
@@ -216,7 +223,7 @@ async def test_a_user_has_a_quota_for_the_buckets_that_it_has_created(one, two):
     await one.create_bucket(
         "d", "root", b"", quota=await one.first_quota("root", "ann"), creator="ann"
     )
-    with pytest.raises(QuotaExceededError, match="user ann may hold 1000 bytes"):
+    with pytest.raises(QuotaExceededError, match="user ann may hold 1000 B,"):
         await two.put(await two.get_bucket("d"), b"k", put_request(b"x" * 201))
     await two.put(await two.get_bucket("d"), b"k", put_request(b"x"))
     with pytest.raises(QuotaExceededError, match="user ann may hold 3 objects"):

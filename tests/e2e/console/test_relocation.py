@@ -249,7 +249,7 @@ def test_a_move_that_is_cancelled_or_exceeds_a_quota_loses_nothing(console, page
     choose(page, "old", "Move")
     fill_form(page, {"To the bucket": "full"})
     console.press("Move")
-    expect(page.get_by_role("dialog")).to_contain_text("may hold 10 bytes")
+    expect(page.get_by_role("dialog")).to_contain_text("may hold 10 B,")
     assert contents(node, "halted") == objects
 
     intercept(page, "PUT", "new/5", lambda _: None)  # it is never answered

@@ -136,7 +136,7 @@ def test_a_refused_upload_says_why_and_can_be_retried(console, page, node, tmp_p
     content = bytes(8 << 20)  # more than the sockets hold when the node refuses it
     (tmp_path / "big").write_bytes(content)
     pick(console, "Upload files", tmp_path / "big")
-    expect(page.locator(".uploads")).to_contain_text("may hold 1000 bytes")
+    expect(page.locator(".uploads")).to_contain_text("may hold 1000 B,")
     send_request(node.state, SetBucketQuota("small"))
     console.press("Retry big")
     expect(page.get_by_role("link", name="big")).to_be_visible()

@@ -205,7 +205,7 @@ def test_a_user_fills_the_buckets_that_it_has_created_up_to_its_quota(node, root
     for name in ("kims", "kims-other"):
         kim.create_bucket(Bucket=name)
     kim.put_object(Bucket="kims", Key="k", Body=b"x" * 600)
-    with pytest.raises(ClientError, match="user kim may hold 1000 bytes") as caught:
+    with pytest.raises(ClientError, match="user kim may hold 1000 B,") as caught:
         kim.put_object(Bucket="kims-other", Key="k", Body=b"x" * 401)
     assert caught.value.response["Error"]["Code"] == "QuotaExceeded"
     kim.put_object(Bucket="shared", Key="kims", Body=b"x" * 401)

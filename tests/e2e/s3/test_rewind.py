@@ -138,7 +138,7 @@ def test_a_full_quota_is_named_and_a_repetition_completes_the_rewind(node):
     send_request(node.state, SetBucketQuota("full", 1500, 0))
     ended = node.storectl(*command)
     assert ended.returncode == exits.FAILED
-    assert re.search("skip +k: .*may hold 1500 bytes", ended.stdout), ended
+    assert re.search("skip +k: .*may hold 1.5 KiB", ended.stdout), ended
     send_request(node.state, SetBucketQuota("full", 0, 0))
     text_output(node, *command)
     assert contents(node, "full") == {"k": bytes(1000)}
