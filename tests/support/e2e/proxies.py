@@ -47,11 +47,11 @@ def nginx_command(directory, backend, port, servers=""):
 
 
 @contextmanager
-def running_proxy(command, directory, backend):
-    """Starts the proxy on a free port, and yields its URL."""
+def running_proxy(command, directory, backend, port=0):
+    """Starts the proxy, by default on a free port, and yields its URL."""
     with socket.socket() as reserved:  # it keeps other tests from taking the port
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reserved.bind(("127.0.0.1", 0))
+        reserved.bind(("127.0.0.1", port))
         port = reserved.getsockname()[1]
         url, deadline = f"https://localhost:{port}", time.monotonic() + READY_SECONDS
         with subprocess.Popen(command(directory, backend, port)) as process:
