@@ -62,3 +62,14 @@ def sign_in_with_policy(console, node, user, *statements):
     send_request(node.state, iam.AddUser(user, policies=(user,)))
     send_request(node.state, iam.SetPassword(user, "correct horse battery"))
     console.sign_in(node, user, "correct horse battery")
+
+
+def amounts(page):
+    """Returns the lines in which the open dialog counts what it would delete."""
+    return page.get_by_role("list", name="Amount").get_by_role("listitem")
+
+
+def lose_the_answer(route):
+    """Lets a request take effect, and cuts its connection."""
+    assert route.fetch().ok
+    route.abort()

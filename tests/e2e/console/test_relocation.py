@@ -16,12 +16,14 @@ from tests.e2e.console.steps import (
     contents,
     fill_bucket,
     fill_form,
+    lose_the_answer,
     read,
     sign_in_with_policy,
     submit,
     upload,
 )
 from tests.support.console.driver import PHONE
+from tests.support.e2e.callers import CONSOLE
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -210,18 +212,13 @@ def test_a_destination_that_overlaps_the_source_is_refused(console, page, node):
     assert contents(node, "nested") == objects
 
 
-@pytest.mark.parametrize("fault", ["copy", "answer", "false-success", "deletion"])
+@pytest.mark.parametrize("fault", ["copy", "false-success", "deletion"])
 def test_a_move_that_fails_half_way_loses_nothing_and_continues(console, page, node, fault):
-    def lose_the_answer(route):
-        assert route.fetch().ok
-        route.abort()
-
     objects = {f"old/{number:02}": b"%d" % number for number in range(20)}
     fill_bucket(node, fault, objects)
     console.visit(f"/objects/{fault}")
     faults = {
         "copy": ("PUT", "new/08", lambda route: route.abort()),
-        "answer": ("PUT", "new/08", lose_the_answer),
         "false-success": ("PUT", "new/08", lambda route: route.fulfill(body="<Error/>")),
         "deletion": ("DELETE", "old/08", lambda route: route.abort()),
     }
@@ -232,12 +229,105 @@ def test_a_move_that_fails_half_way_loses_nothing_and_continues(console, page, n
     assert {"new/00", "old/08"} <= found.keys()
     assert set(found.values()) == set(objects.values())
     console.save_picture(f"half-way-{fault}")
-    if fault == "answer":  # the console cannot know whose object has the new name
-        console.press("Rename")
-        expect(left_out(page)).to_have_text(["old/08: The new name is taken."])
-        page.get_by_label("Replace objects").check()
     submit(console, "Rename")
     assert contents(node, fault) == {f"new/{key[4:]}": data for key, data in objects.items()}
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.parametrize(("method", "key"), [("PUT", "new"), ("DELETE", "old")])
+def test_a_rename_whose_answer_is_lost_ends_as_done(console, page, node, method, key, is_cut_off):
+    def lose(route):
+        if is_cut_off:
+            page.route(S3, lambda later: later.abort())
+        lose_the_answer(route)
+
+    bucket = f"unanswered-{key}-{is_cut_off:d}"
+    fill_bucket(node, bucket, {"old": b"data"})
+    console.visit(f"/objects/{bucket}")
+    intercept(page, method, key, lose)
+    rename(console, "old", "new")
+    if is_cut_off:
+        expect(page.get_by_role("alert")).to_contain_text("Choose Rename again")
+        page.unroute_all()
+        console.press("Rename")
+    expect(page.locator(".toast.ok")).to_have_text("Renamed 1 object.")
+    assert contents(node, bucket) == {"new": b"data"}
+
+
+def test_another_object_is_not_taken_for_a_copy_whose_answer_is_lost(console, page, node):
+    def write_instead(route):
+        send_s3(node.state, "PUT", "doubtful", "new", body=b"ours")
+        route.abort()
+
+    fill_bucket(node, "doubtful", {"old": b"mine"})
+    console.visit("/objects/doubtful")
+    intercept(page, "PUT", "new", write_instead)
+    rename(console, "old", "new")
+    expect(page.get_by_role("alert")).to_contain_text("Choose Rename again")
+    console.press("Rename")
+    expect(left_out(page)).to_contain_text("taken, perhaps by the copy whose answer was lost")
+    assert contents(node, "doubtful") == {"old": b"mine", "new": b"ours"}
+
+
+@pytest.mark.parametrize("size", [3, 17 << 20])
+def test_an_upload_whose_answer_is_lost_ends_as_done(console, page, node, size):
+    def write_instead(route):
+        send_s3(node.state, "PUT", bucket, "theirs", body=b"our")
+        route.abort()
+
+    def lose_the_completion(route):
+        if route.request.method != "POST":
+            return route.fallback()
+        page.unroute(f"{S3}uploadId=*")
+        return lose_the_answer(route)
+
+    bucket, data = f"uploaded-{size}", random.Random(1).randbytes(size)
+    fill_bucket(node, bucket, {})
+    console.visit(f"/objects/{bucket}")
+    intercept(page, "PUT", "theirs", write_instead)
+    if size > 16 << 20:
+        page.route(f"{S3}uploadId=*", lose_the_completion)
+    else:
+        intercept(page, "PUT", "mine", lose_the_answer)
+    upload(console, {"mine": data, "theirs": b"new"})
+    expect(page.get_by_role("heading", name="1 file uploaded, 1 not replaced")).to_be_visible()
+    assert contents(node, bucket) == {"mine": data, "theirs": b"our"}
+
+
+def test_an_upload_that_cannot_be_checked_is_not_reported_as_refused(console, node):
+    page = console.page
+    fill_bucket(node, "dropbox", {})
+    actions = ["s3:ListBucket", "s3:PutObject"]
+    sign_in_with_policy(console, node, "sender", (actions, "arn:aws:s3:::dropbox*"))
+    console.visit("/objects/dropbox")
+    intercept(page, "PUT", "a", lose_the_answer)
+    upload(console, {"a": b"data"})
+    expect(page.get_by_role("list", name="Files")).to_contain_text("may have been stored")
+
+
+def test_a_move_whose_session_ends_says_so_and_can_be_finished(console, page, node):
+    def end_the_session(route):
+        signed_out = page.request.delete(f"{node.admin_url}/api/v1/session", headers=CONSOLE)
+        assert signed_out.ok
+        route.continue_()
+
+    objects = {f"old/{number:02}": b"%d" % number for number in range(20)}
+    fill_bucket(node, "expired", objects)
+    console.visit("/objects/expired")
+    intercept(page, "PUT", "new/08", end_the_session)
+    rename(console, "old", "new")
+    expect(page.locator(".toast.warning")).to_contain_text("The session has ended before the rest")
+    found = contents(node, "expired")
+    assert set(found.values()) == set(objects.values())
+    assert "old/08" in found
+    console.submit_password(node.access_key, node.secret_key)
+    choose(page, "old", "Rename")
+    page.get_by_label("New name").fill("new")
+    page.get_by_label("Replace objects").check()  # a copy may have been made without its deletion
+    console.press("Rename")
+    merge(console)
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    assert contents(node, "expired") == {f"new/{key[4:]}": data for key, data in objects.items()}
 
 
 def test_a_move_that_is_cancelled_or_exceeds_a_quota_loses_nothing(console, page, node):

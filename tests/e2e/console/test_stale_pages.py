@@ -26,6 +26,7 @@ from tests.e2e.console.steps import (
     contents,
     fill_bucket,
     fill_form,
+    lose_the_answer,
     read,
     sign_in_with_policy,
     submit,
@@ -126,12 +127,7 @@ def expect_refusal(console, label, text="meanwhile, so nothing was done"):
 
 def lose_answer(page, path):
     """Lets the next request to an operation take effect, and cuts its connection."""
-
-    def lose(route):
-        assert route.fetch().ok
-        route.abort()
-
-    page.route(f"**/api/v1{path}", lose, times=1)
+    page.route(f"**/api/v1{path}", lose_the_answer, times=1)
 
 
 def user_info(node, name):

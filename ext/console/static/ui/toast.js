@@ -7,8 +7,11 @@ import { message } from "./text.js";
 const SECONDS = { ok: 5, info: 5, warning: 10, danger: 15 };
 const MOST_SHOWN = 4;
 
-/** Shows a message. The tone is "ok", "info", "warning" or "danger". */
-export function toast(text, tone = "ok") {
+/**
+ * Shows a message. The tone is "ok", "info", "warning" or "danger". One that `isLasting` waits to be
+ * dismissed, for a user who may be away.
+ */
+export function toast(text, tone = "ok", { isLasting } = {}) {
   const region = document.getElementById("toasts");
   const close = { "aria-label": "Dismiss", onclick: () => element.remove() };
   const element = h(
@@ -21,7 +24,7 @@ export function toast(text, tone = "ok") {
   region.showPopover();
   region.append(element);
   if (region.children.length > MOST_SHOWN) region.firstChild.remove();
-  setTimeout(() => element.remove(), SECONDS[tone] * 1000);
+  if (!isLasting) setTimeout(() => element.remove(), SECONDS[tone] * 1000);
 }
 
 /** Shows the error of an action, unless the action was cancelled or the session has ended. */

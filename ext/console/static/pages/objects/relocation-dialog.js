@@ -1,6 +1,6 @@
 // The dialog that renames, moves or copies the entries of a directory.
 
-import { ApiError, isOutage } from "../../lib/api.js";
+import { ApiError, apiEvents, isOutage } from "../../lib/api.js";
 import { fill, h, patch, uniqueId } from "../../lib/dom.js";
 import { formatPercent, plural, sentence } from "../../lib/format.js";
 import { debounce } from "../../lib/poll.js";
@@ -9,7 +9,7 @@ import { confirmDialog, formDialog } from "../../ui/dialog.js";
 import { checkbox, field, formValues } from "../../ui/form.js";
 import { meter } from "../../ui/layout.js";
 import { toast } from "../../ui/toast.js";
-import { readSetting, readVersioning } from "../buckets/configuration.js";
+import { readSetting, readVersioningIfAllowed } from "../buckets/configuration.js";
 import { listBuckets } from "../buckets/page.js";
 import { listObjects } from "./listing.js";
 import { baseName, entryList, keyText, parentOf, requireNoDots } from "./names.js";
@@ -33,6 +33,8 @@ export async function openRelocation(verb, bucket, entries) {
   const summary = () => `${past} ${plural(relocation.count, "object")}.`;
   const replacements = new Replacements();
   let agreed = null; // the last destination that was free, or into which the user has chosen to merge
+  let hasSessionEnded = false; // while objects were being taken
+  const noteEnd = () => (hasSessionEnded = true);
   async function action(values, signal) {
     const { destination, planned } = plan(bucket, entries, values);
     requireTypedWell(prefix, entries, values);
@@ -51,6 +53,7 @@ export async function openRelocation(verb, bucket, entries) {
     await replacements.confirm();
     status.hidden = false;
     fill(status, progress(relocation, past));
+    apiEvents.addEventListener("unauthenticated", noteEnd);
     try {
       await relocation.run(planned, { destination, replaces: values.replaces, signal });
     } catch (error) {
@@ -58,6 +61,7 @@ export async function openRelocation(verb, bucket, entries) {
       const advice = `${summary()} Nothing is lost. Choose ${verb} again to continue.`;
       throw new ApiError(error.status, `${sentence(error.message)} ${advice}`);
     } finally {
+      apiEvents.removeEventListener("unauthenticated", noteEnd);
       fill(status, refusals(relocation.refused, prefix));
       status.hidden = !relocation.refused.count;
     }
@@ -95,7 +99,12 @@ export async function openRelocation(verb, bucket, entries) {
     action,
     onFailure: showDestination,
   });
-  if (isDone || relocation.count) toast(summary(), isDone ? "ok" : "warning");
+  if (hasSessionEnded) {
+    const rest = `The session has ended before the rest. Nothing is lost, but some objects may have both names. Choose ${verb} again to continue.`;
+    toast(`${summary()} ${rest}`, "warning", { isLasting: true });
+  } else if (isDone || relocation.count) {
+    toast(summary(), isDone ? "ok" : "warning");
+  }
 }
 
 function nameInput(value) {
@@ -137,11 +146,12 @@ function placeInputs(bucket, prefix) {
 
 async function notes(bucket, isMove) {
   const [versioning, lock] = await Promise.all([
-    readVersioning(bucket).catch(() => ""),
+    readVersioningIfAllowed(bucket).catch(() => null),
     readSetting(bucket, "object-lock").catch(() => null),
   ]);
   const isLocking = textOf(lock?.xml, "ObjectLockEnabled") === "Enabled";
   const sentences = [
+    versioning === null && "If the bucket keeps versions, only the current ones are copied.",
     versioning && "Only current versions are copied.",
     versioning && isMove && "The history stays under the old name.",
     isLocking && isMove && "Locked objects stay where they are.",

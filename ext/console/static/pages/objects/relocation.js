@@ -26,6 +26,8 @@ export class Relocation {
   hasCopied = false;
   #done = new Set();
   #copies = new Map(); // the ETags of the copies whose original has yet to be deleted
+  #unansweredCopies = new Map(); // the headers of their originals, which tell when they were sent
+  #unansweredDeletions = new Map(); // the originals
 
   constructor(bucket, { isMove, onProgress }) {
     Object.assign(this, { bucket, isMove, onProgress });
@@ -38,6 +40,7 @@ export class Relocation {
    */
   async run(entries, { destination, replaces, signal }) {
     this.refused = { count: 0, first: [] };
+    await this.#settleDeletions(signal);
     const checkSource = await nullVersionCheck(this.bucket, signal);
     const checkTarget = await nullVersionCheck(destination, signal);
     const options = { replaces, checkSource, checkTarget, signal };
@@ -54,13 +57,26 @@ export class Relocation {
     if (failure) throw failure;
   }
 
+  // An original that is gone is no longer listed, and so would not be counted.
+  async #settleDeletions(signal) {
+    for (const [id, source] of this.#unansweredDeletions) {
+      if (await isGone(source, signal)) this.#finish(id);
+      this.#unansweredDeletions.delete(id);
+    }
+  }
+
+  #finish(id) {
+    this.#copies.delete(id);
+    this.#done.add(id);
+    this.count++;
+  }
+
   async #take(key, target, options) {
     const id = JSON.stringify([key, target]);
     if (this.#done.has(id)) return;
     try {
       await this.#relocate(id, { bucket: this.bucket, key }, target, options);
-      this.#done.add(id);
-      this.count++;
+      this.#finish(id);
     } catch (error) {
       if (!concernsOneObject(error)) throw error;
       if (this.refused.count++ < MOST_KEPT) this.refused.first.push({ key, reason: error.message });
@@ -80,29 +96,50 @@ export class Relocation {
     }
     if (this.isMove) await checkSource(source.key);
     await checkTarget(target.key);
+    const etag = await this.#copy(id, { ...source, headers }, target, { replaces, signal });
+    if (!this.isMove) return;
+    this.#copies.set(id, etag);
+    try {
+      await deleteOriginal(source, headers, signal);
+    } catch (error) {
+      if (!isOutage(error)) throw error;
+      if (await isGone(source, signal).catch(() => false)) return;
+      this.#unansweredDeletions.set(id, source);
+      throw error;
+    }
+  }
+
+  // Resolves to the ETag of the copy.
+  async #copy(id, source, target, { replaces, signal }) {
     // The copy of an earlier run is no name clash. It is made again, since it may be gone by now.
-    const own = this.#copies.get(id);
+    const unanswered = this.#unansweredCopies.get(id);
+    const found = unanswered && (await findCopy(unanswered, target, signal));
+    const own = found ?? this.#copies.get(id);
     const condition = replaces ? {} : own ? { "If-Match": own } : { "If-None-Match": "*" };
     const onProgress = (fraction) => {
       this.partial.set(source.key, fraction);
       this.onProgress();
     };
-    let etag;
     try {
-      etag = await copyObject({ ...source, headers }, target, { condition, signal, onProgress });
+      const etag = await copyObject(source, target, { condition, signal, onProgress });
       this.hasCopied = true;
+      this.#unansweredCopies.delete(id);
+      return etag;
     } catch (error) {
-      this.hasCopied ||= isOutage(error);
+      if (isOutage(error)) {
+        this.hasCopied = true;
+        const etag = await findCopy(source.headers, target, signal).catch(() => null);
+        if (etag) return etag;
+        this.#unansweredCopies.set(id, unanswered ?? source.headers);
+      }
       if (own && error.status === 403) throw notDeleted(error);
       if (concernsOneObject(error)) this.#copies.delete(id);
       if (error.status !== 412) throw error;
-      const isChanged = (await headObject(source, signal)).etag !== headers.etag;
-      throw new ApiError(412, isChanged ? "It has changed meanwhile." : "The new name is taken.");
+      const isChanged = (await headObject(source, signal)).etag !== source.headers.etag;
+      if (isChanged) throw new ApiError(412, "It has changed meanwhile.");
+      const doubt = unanswered ? ", perhaps by the copy whose answer was lost" : "";
+      throw new ApiError(412, `The new name is taken${doubt}.`);
     }
-    if (!this.isMove) return;
-    this.#copies.set(id, etag);
-    await deleteOriginal(source, headers, signal);
-    this.#copies.delete(id);
   }
 }
 
@@ -130,6 +167,29 @@ async function* objectsOf(bucket, entries, signal) {
       yield* page.entries.map(({ key }) => ({ key, to: to + key.slice(prefix.length) }));
       cursor = page.next;
     } while (cursor);
+  }
+}
+
+// Resolves to the ETag of the target if it has the data of the original with these headers, and was
+// written after they were read. Otherwise it may be somebody else's, and the result is null.
+async function findCopy(original, target, signal) {
+  try {
+    const { headers } = await s3("HEAD", { ...target, signal });
+    const isRecent = Date.parse(headers["last-modified"]) >= Date.parse(original.date);
+    return isRecent && headers.etag === original.etag ? headers.etag : null;
+  } catch (error) {
+    if (concernsOneObject(error)) return null;
+    throw error;
+  }
+}
+
+async function isGone(source, signal) {
+  try {
+    await s3("HEAD", { ...source, signal });
+    return false;
+  } catch (error) {
+    if (concernsOneObject(error)) return error.status === 404;
+    throw error;
   }
 }
 

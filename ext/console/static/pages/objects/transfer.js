@@ -1,7 +1,8 @@
 // Uploads one file, in parts if it is large. The browser reads each part from the disk as it sends it.
 
-import { ApiError } from "../../lib/api.js";
+import { ApiError, isOutage } from "../../lib/api.js";
 import { s3, xml } from "../../lib/s3.js";
+import { hasDataOf } from "./comparison.js";
 import { checkNullVersion } from "./null-version.js";
 
 const MIN_PART_BYTES = 16 * 1024 ** 2;
@@ -18,6 +19,7 @@ export class Transfer {
   /** Whether `run` may replace the object that it has last found. Any other causes status 412. */
   replaces = false;
   #found = null; // the ETag of that object
+  #mayBeStored = false; // a request that would have stored the object was not answered
   #uploadId = null;
   #etags = [];
   #sent = new Map(); // bytes, by the index of the part
@@ -37,6 +39,7 @@ export class Transfer {
     try {
       await this.#upload(replaced ? { "If-Match": replaced } : { "If-None-Match": "*" }, signal);
     } catch (error) {
+      if (this.#mayBeStored && (await this.#isStoredDespite(error, signal))) return;
       if (replaced && error.code === "NoSuchKey") {
         this.#found = null; // it was deleted, so the name is free
         return this.run(signal);
@@ -55,21 +58,43 @@ export class Transfer {
     if (uploadId) await abortUpload(this.bucket, this.key, uploadId);
   }
 
+  // A repeated request is refused if the first one has taken effect.
+  async #isStoredDespite(error, signal) {
+    const doubt = "An answer was lost, so the file may have been stored.";
+    if (isOutage(error)) throw new ApiError(error.status, `${error.message} ${doubt}`);
+    if (error.status !== 412 && error.code !== "NoSuchUpload") return false;
+    const isStored = await withRetries(() => hasDataOf(this, signal));
+    if (isStored === null) throw new ApiError(409, `${doubt} You may not read it to check that.`);
+    this.#mayBeStored = false;
+    return isStored;
+  }
+
+  async #commit(request) {
+    try {
+      return await request();
+    } catch (error) {
+      this.#mayBeStored ||= isOutage(error);
+      throw error;
+    }
+  }
+
   async #upload(condition, signal) {
     const { bucket, key, file } = this;
     const type = { "Content-Type": file.type || "application/octet-stream" };
     const check = () => withRetries(() => checkNullVersion(bucket, key, signal));
     await check();
     if (file.size <= MIN_PART_BYTES) {
-      return this.#send(0, file, { headers: { ...type, ...condition }, signal });
+      const options = { headers: { ...type, ...condition }, signal };
+      return withRetries(() => this.#commit(() => this.#send(0, file, options)));
     }
-    if (condition["If-None-Match"]) await requireAbsent(bucket, key, signal);
+    if (condition["If-None-Match"] && !this.#mayBeStored) await requireAbsent(bucket, key, signal);
     try {
       this.#uploadId ??= await createUpload(bucket, key, type);
       await this.#sendParts(signal);
       await check(); // the parts may have taken hours
       const options = { headers: condition, signal };
-      await completeUpload(bucket, key, this.#uploadId, this.#etags, options);
+      const complete = () => completeUpload(bucket, key, this.#uploadId, this.#etags, options);
+      await withRetries(() => this.#commit(complete));
     } catch (error) {
       if (error.code === "NoSuchUpload") this.#forget();
       throw error;
@@ -91,7 +116,7 @@ export class Transfer {
         if (failure) return;
         const part = file.slice(index * partBytes, (index + 1) * partBytes);
         const query = { uploadId: this.#uploadId, partNumber: index + 1 };
-        this.#etags[index] ??= await this.#send(index, part, { query, signal });
+        this.#etags[index] ??= await withRetries(() => this.#send(index, part, { query, signal }));
       }
     };
     const start = () => work().catch((error) => (failure ??= error));
@@ -99,20 +124,18 @@ export class Transfer {
     if (failure) throw failure;
   }
 
-  #send(index, body, options) {
+  async #send(index, body, options) {
     const onProgress = (bytes) => this.#sent.set(index, bytes);
     const request = { ...options, bucket: this.bucket, key: this.key, body, onProgress };
-    return withRetries(async () => {
-      try {
-        const response = await withConnection(() => s3("PUT", request));
-        onProgress(body.size);
-        return response.headers.etag;
-      } catch (error) {
-        onProgress(0);
-        if (error.status === 0) await requireReadable(body);
-        throw error;
-      }
-    });
+    try {
+      const response = await withConnection(() => s3("PUT", request));
+      onProgress(body.size);
+      return response.headers.etag;
+    } catch (error) {
+      onProgress(0);
+      if (error.status === 0) await requireReadable(body);
+      throw error;
+    }
   }
 }
 
