@@ -131,6 +131,7 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         node_name=drive.node_name,
         machine=layout.machines[drive.ref.node],
         path=status.path,
+        last_path=status.last_path,
         set=None if drive.position is None else 0,
         position=drive.position.position if drive.position and len(held) < 2 else None,
         has_fixed_position=False,

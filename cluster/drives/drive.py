@@ -153,6 +153,7 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     index: IndexStatus | None = None  # None if it is on the drive, or the drive is out of service
     # The first few ranges [start, stop) of rows that its index has lost (ADR 84).
     lost_ranges: tuple[tuple[RowKey, RowKey], ...] = ()
+    last_path: str = ""  # if its node does not answer, the path that it has last reported
 
     @classmethod
     def missing(cls, drive: DriveId, reason: str) -> DriveStatus:

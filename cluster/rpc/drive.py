@@ -132,11 +132,14 @@ class RemoteDrive:
         try:
             with self._node.while_up():
                 reply = await self._ask(rpc.AskStatus(self._drive_id), rpc.Status)
-            return rpc.unpack_status(reply, self._drive_id)
+            status = rpc.unpack_status(reply, self._drive_id)
         except PeerDownError as error:
             reason = str(error)
         except DriveError as error:
             reason = f"node {self._node.name}: {error}"
+        else:
+            self._node.drive_paths[self._drive_id] = status.path
+            return status
         return DriveStatus(
             drive=self._drive_id,
             path=f"node {self._node.name}",
@@ -145,6 +148,7 @@ class RemoteDrive:
             reason=reason,
             usage=None,
             missing_shards=None,
+            last_path=self._node.drive_paths.get(self._drive_id, ""),
         )
 
     async def _ask[ReplyT: (rpc.Stored, rpc.Blocks, rpc.Digests, rpc.Size, rpc.Status)](

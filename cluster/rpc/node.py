@@ -114,6 +114,7 @@ class RemoteNode:
         self._clock = clock
         self._runtime = runtime
         self._numbers = numbers
+        self.drive_paths: dict[DriveId, str] = {}  # as the peer has last reported them
         self.settings = settings if settings is not None else PeerSettings()
         self._streams = {
             traffic: RegisterStream(

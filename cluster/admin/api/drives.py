@@ -75,6 +75,8 @@ class DriveInfo(AdminResponse, frozen=True):
     index: ExternalIndexInfo | None = None  # null if it is on the drive, or that is out of service
     # An estimate of the part of `used_bytes` that is replaced, deleted or abandoned data, which waits for its removal.
     garbage_bytes: int | None = None
+    # If its node does not answer, the path that it has last reported to the node that was asked; otherwise empty.
+    last_path: str = ""
 
 
 class ListDrives(AdminRequest[list[DriveInfo]], frozen=True):

@@ -60,6 +60,9 @@ def test_an_operator_revokes_a_stolen_node(console, cluster):
     cluster.nodes[2].kill()
     console.sign_in(cluster.nodes[0])
     expect(verdict(console)).to_contain_text("Node store3 is down")
+    console.visit("/nodes")
+    tile = page.get_by_title(f"{cluster.nodes[2].drive(1)} of node store3")
+    expect(tile).to_contain_text("…/drive1Unreachable")
     console.visit("/nodes?view=nodes")
     console.press("Actions for node store3")
     page.get_by_role("menuitem", name="Revoke…").click()
@@ -106,7 +109,10 @@ def replace_a_failed_drive(console, cluster):
     console.check("drive-failed")
     console.press("Replace…")
     dialog = page.get_by_role("dialog").last
-    expect(dialog.locator(".banner.danger")).to_be_visible()  # there is no new disk yet
+    refusal = dialog.locator(".banner.danger")  # there is no new disk yet
+    expect(refusal).to_contain_text("“New drive”; use the option “Node of that directory”")
+    expect(dialog.get_by_label("New drive")).to_be_visible()
+    console.check("replace-refused")
     expect(dialog.get_by_role("button", name="Replace the drive")).to_be_disabled()
 
     directory.mkdir()
@@ -120,7 +126,9 @@ def replace_a_failed_drive(console, cluster):
     tile = tile.first
     expect(tile).to_contain_text("Rebuilding")
     expect(page.get_by_role("progressbar", name="Repair")).to_have_attribute("aria-valuenow", "0")
-    console.save_picture("nodes-rebuilding")
+    expect(page.get_by_role("heading", name="Unused drives")).to_have_count(0)
+    expect(page.locator(".card", has_text="Leaving drives")).to_contain_text("No answer")
+    console.check("nodes-rebuilding")
 
     console.press("Resume")
     expect(tile).to_contain_text("Healthy")
@@ -130,7 +138,7 @@ def replace_a_failed_drive(console, cluster):
 
 
 def add_and_retire_a_drive(console, cluster):
-    page, directory = console.page, cluster.nodes[2].drive(3)
+    page, directory = console.page, cluster.nodes[2].drive(3).with_name("wwn-0x5000c500a1b2c3d4")
     directory.mkdir()
     console.visit("/nodes?view=drives")
     console.press("Add a drive")
@@ -138,9 +146,14 @@ def add_and_retire_a_drive(console, cluster):
     page.get_by_role("textbox", name="Directory").fill(str(directory))
     expect(page.get_by_role("dialog")).to_contain_text("is formatted as a drive")
     console.press("Add the drive")
-    row = page.get_by_role("row", name="/drive3 store3")
+    row = page.get_by_role("row", name=f"/{directory.name} store3")
     expect(row).to_contain_text("Unused")
     console.check("drives")
+    console.visit("/nodes")
+    name = page.locator(".drive-name", has_text=directory.name)
+    assert name.evaluate("name => name.scrollWidth <= name.clientWidth")
+    console.save_picture("long-path")
+    console.visit("/nodes?view=drives")
 
     row.get_by_role("button", name="Actions").click()
     page.get_by_role("menuitem", name="Retire…").click()

@@ -31,6 +31,10 @@ export function driveState(drive, nodes) {
     const label = isCutOff ? "Unreachable" : drive.state[0].toUpperCase() + drive.state.slice(1);
     return { tone: "danger", label };
   }
+  // This state hides that a replaced drive has failed, but such a drive reports no usage.
+  if (drive.state === "leaving" && drive.used_bytes === null) {
+    return { tone: "warning", label: "No answer" };
+  }
   if (drive.is_retiring) return { tone: "info", label: "Retiring" };
   if (drive.lost_ranges) return { tone: "warning", label: "Damaged" };
   if (drive.disk_errors?.is_growing) return { tone: "warning", label: "Failing" };

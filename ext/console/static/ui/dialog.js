@@ -75,7 +75,7 @@ export function formDialog({ body, submit, danger, shown, action, onFailure, ...
   const showError = (error) => {
     onFailure?.();
     if (!dialog.element.open) return toastError(error);
-    fill(problem, errorBanner(error)).scrollIntoView({ block: "nearest" });
+    fill(problem, errorBanner(error, confirm.form)).scrollIntoView({ block: "nearest" });
   };
   const dialog = openDialog({
     ...frame,

@@ -3,6 +3,7 @@
 import { h, patch } from "../lib/dom.js";
 import { formatClock } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
+import { pointToInputs } from "./advice.js";
 import { button } from "./button.js";
 import { icon } from "./icons.js";
 import { banner } from "./layout.js";
@@ -44,10 +45,11 @@ export function errorState(error, retry) {
   });
 }
 
-/** Returns the error of an action, for display next to its form. */
-export function errorBanner(error) {
+/** Returns the error of an action, for display next to its form. Advice refers to that `form` if it can. */
+export function errorBanner(error, form) {
   reportIfBug(error);
-  return banner("danger", h("p", message(error.message)));
+  const text = form ? pointToInputs(error.message, form) : error.message;
+  return banner("danger", h("p", message(text)));
 }
 
 /**

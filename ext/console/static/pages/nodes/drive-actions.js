@@ -87,7 +87,7 @@ export function replaceDrive(drive, status) {
       ),
     ],
     async plan(values) {
-      const { planned } = await api.get("/drive/replace", request(values));
+      const { planned } = await api.get("/drive/replace", request(values)).catch(reword);
       return describeReplacement(planned[0], values.accept_data_loss);
     },
     submit: "Replace the drive",
@@ -128,6 +128,14 @@ export async function addDrive() {
   });
 }
 
+// The server advises the command for which this dialog stands.
+function reword(error) {
+  error.message = error.message
+    .replace(/run `storectl drive replace \w+ DIRECTORY`; add/, "enter its path in --new; use")
+    .replace("run `storectl drive replace` with", "use");
+  throw error;
+}
+
 function describeReplacement(plan, mayLoseData) {
   const { old } = plan;
   const replacement = plan.new
@@ -163,7 +171,10 @@ async function retireDrive(drive) {
       const plan = await api.get("/drive/retire", request);
       if (!plan.moves)
         return [
-          h("p", `The drive holds no objects, so it is removed from node ${drive.node_name} at once.`),
+          h(
+            "p",
+            `The drive holds no objects, so it is removed from node ${drive.node_name} at once.`,
+          ),
           warningNote(plan.old.removal_warning),
         ];
       return [

@@ -30,7 +30,6 @@ export function showDrive(drive, snapshot) {
 
 function details(drive, status, dialog) {
   const { tone, label } = driveState(drive, status.nodes);
-  const isReachable = drive.path.includes("/");
   const errors = drive.disk_errors;
   const actionButton = ({ label: text, onclick, ...options }) =>
     button(text, { ...options, onclick: async () => (await onclick()) && dialog.close() });
@@ -53,7 +52,7 @@ function details(drive, status, dialog) {
       ),
     facts([
       ["State", badge(tone, label)],
-      isReachable && ["Path", h("span.mono", drive.path)],
+      drive.path.includes("/") && ["Path", h("span.mono", drive.path)],
       Boolean(drive.device) && ["Device", h("span.mono", drive.device)],
       ...(hasFailed(drive) ? [] : figures(drive, status.scrub.now_ms)),
       ...(errors ? errorFacts(errors, status.scrub.now_ms) : []),
@@ -66,7 +65,7 @@ function details(drive, status, dialog) {
         ? recordList(drive.errors.slice(0, ERRORS_SHOWN))
         : h(
             "p.muted",
-            isReachable
+            drive.answers
               ? "There is none in the recent log of its node."
               : "They are in the log of its node, which does not answer.",
           ),

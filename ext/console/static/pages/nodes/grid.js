@@ -2,7 +2,7 @@
 
 import { h } from "../../lib/dom.js";
 import { formatLatency, formatPercent, plural } from "../../lib/format.js";
-import { driveState, nodeState } from "../../lib/health.js";
+import { driveState, hasFailed, nodeState } from "../../lib/health.js";
 import { menu } from "../../ui/button.js";
 import { icon } from "../../ui/icons.js";
 import { badge, card, meter, usageTone } from "../../ui/layout.js";
@@ -11,10 +11,27 @@ import { showDrive } from "./drive-details.js";
 import { nodeActions } from "./node-actions.js";
 import { isUnderRepair, usedFraction } from "./snapshot.js";
 
-/** Returns cards for the used and the unused drives. */
+// The headings of the drives that have no position.
+const OTHER_CARDS = {
+  coming: { title: "Joining drives", description: "They are receiving their share of the data." },
+  leaving: { title: "Leaving drives", description: "Other drives are taking over their data." },
+  failed: { title: "Drives out of service", description: "The store no longer counts on them." },
+  unused: { title: "Unused drives", description: "They hold no objects." },
+};
+
+/** Returns a card for the drives in use, and one for each kind of the others. */
 export function driveMap(snapshot) {
-  const others = snapshot.drives.filter((drive) => drive.set === null);
-  return h("div.stack", storeCard(snapshot), others.length > 0 && unusedCard(others, snapshot));
+  const unplaced = snapshot.drives.filter((drive) => drive.set === null);
+  const byKind = Map.groupBy(unplaced, kindOf);
+  const others = Object.entries(OTHER_CARDS)
+    .filter(([kind]) => byKind.has(kind))
+    .map(([kind, heading]) => card(heading, nodeGroups(byKind.get(kind), snapshot)));
+  return h("div.stack", storeCard(snapshot), others);
+}
+
+function kindOf(drive) {
+  if (["coming", "leaving"].includes(drive.state)) return drive.state;
+  return hasFailed(drive) ? "failed" : "unused";
 }
 
 function storeCard(snapshot) {
@@ -44,13 +61,6 @@ function toleranceBadge({ code, can_write: canWrite, is_full: isFull, tolerates 
     return badge("warning", `Can lose ${plural(tolerates.disks, "disk")}`);
   const tone = tolerates.drives < Number(code.split("+")[1]) ? "warning" : "ok";
   return badge(tone, `Can lose ${plural(tolerates.drives, "drive")}`);
-}
-
-function unusedCard(drives, snapshot) {
-  return card(
-    { title: "Unused drives", description: "They hold no objects yet." },
-    nodeGroups(drives, snapshot),
-  );
 }
 
 function nodeGroups(drives, snapshot) {

@@ -49,7 +49,7 @@ export function planDialog({ inputs, plan, action, ...options }) {
       confirm.disabled = !description;
     } catch (error) {
       const again = button("Check again", { icon: "refresh", onclick: update });
-      if (asked === edits) fill(output, errorBanner(error), h("div.row", again));
+      if (asked === edits) fill(output, errorBanner(error, confirm.form), h("div.row", again));
     }
   }
   const updateSoon = debounce(update);

@@ -13,7 +13,7 @@ const LONGEST_NAME = 16; // characters that fit on a tile
 /**
  * Resolves to the `status`, and the `drives` including the unused ones.
  * Each drive also has a short `name`, its `vitals`, and its recent `errors`, the newest first. The
- * last two are null if they are unknown.
+ * last two are null if they are unknown. Unless its node `answers`, its `path` is the last known one.
  */
 export async function loadSnapshot(signal) {
   const timeout = AbortSignal.any([signal, AbortSignal.timeout(DETAIL_SECONDS * 1000)]);
@@ -29,7 +29,11 @@ export async function loadSnapshot(signal) {
   const all = [
     ...status.drives,
     ...(listed ?? []).filter((drive) => !known.has(drive.drive) && drive.set === null),
-  ];
+  ].map((drive) => ({
+    ...drive,
+    path: drive.last_path || drive.path,
+    answers: drive.path.includes("/"),
+  }));
   all.sort((a, b) => compareNames(a.node_name, b.node_name) || compareNames(a.path, b.path));
   return {
     status,
@@ -63,9 +67,11 @@ export function fullName(drive) {
 
 // A long path is cut down to what distinguishes it from those of the node's other drives.
 function shortName({ drive, node, path }, drives) {
-  if (!path.includes("/")) return `Drive ${drive.slice(0, 8)}`; // its node does not answer
+  if (!path.includes("/")) return `Drive ${drive.slice(0, 8)}`; // its path was never reported
   if (path.length <= LONGEST_NAME) return path;
-  const others = drives.filter((one) => one.node === node).map((one) => one.path.split("/"));
+  const others = drives
+    .filter((one) => one.node === node && one.path.includes("/"))
+    .map((one) => one.path.split("/"));
   const parts = path.split("/");
   const first = parts.findIndex((part, index) => others.some((other) => other[index] !== part));
   return `…/${parts.slice(first).join("/")}`;
