@@ -4,6 +4,7 @@ import base64
 import contextlib
 import json
 import random
+import re
 import urllib.request
 import zipfile
 
@@ -15,7 +16,7 @@ from cli.s3_client import S3Refusal, send_s3
 from cluster.admin.api import iam
 from cluster.admin.api.buckets import SetBucketQuota
 from cluster.admin.api.providers import ListProviders, PolicyGrant
-from tests.e2e.console.steps import VERSIONING, choose, contents, fill_bucket, read, submit
+from tests.e2e.console.steps import VERSIONING, amounts, choose, contents, fill_bucket, read, submit
 from tests.support.console.driver import ADMIN_LISTENER, DESKTOP, Console
 from tests.support.e2e.node import running_node
 from tests.support.migrate.stores import connect
@@ -125,6 +126,7 @@ def test_files_are_uploaded_and_never_replaced_without_asking(console, page, nod
     page.get_by_role("radio", name="Versions").check()
     console.press("Restore")
     expect(page.locator(".versions li")).to_have_count(3)
+    expect(page.locator(".versions strong").first).to_have_text(re.compile(r"\d:\d\d:\d\d$"))
     assert read(node, "uploads", "tree/large.bin").body == files["tree/large.bin"]
 
 
@@ -228,6 +230,8 @@ def test_long_listings_have_pages_and_a_bucket_can_be_deleted_with_them(console,
     console.press("Delete bucket")
     expect(page.get_by_role("alert")).to_contain_text("not empty")
     page.get_by_label("Delete all objects").check()
+    expect(amounts(page)).to_contain_text(["102 objects (0 B)", "1 old version (0 B)"])
+    console.save_picture("delete-bucket")
     submit(console, "Delete bucket")
     with pytest.raises(S3Refusal, match="NoSuchBucket"):
         read(node, "many")
@@ -252,6 +256,8 @@ def test_the_null_version_is_never_lost_without_asking(console, page, node):
         send_s3(node.state, "PUT", "paused", "key", body=versioning)
     send_s3(node.state, "DELETE", "paused", "key")
     console.visit("/objects/paused?key=key")
+    console.press("Download")
+    expect(page.get_by_text("There is nothing to download, because it was deleted")).to_be_visible()
     page.get_by_role("radio", name="Versions").check()
     expect(page.locator(".versions li")).to_have_count(2)
     send_s3(node.state, "PUT", "paused", "key", body=b"newer")  # which replaces the marker
@@ -383,7 +389,10 @@ def test_forms_write_the_settings_of_a_bucket(console, page, node):
     console.visit("/buckets/site/lifecycle")
     choose(page, "rule 1", "Edit")
     page.get_by_label("Prefix").fill("<logs>/")
-    submit(console, "Save")
+    console.press("Save")
+    expect(page.get_by_text("also counts what lacks the tags")).to_be_visible()
+    console.press("Save the rule")
+    expect(page.get_by_role("dialog")).to_have_count(0)
     rule = read(node, "site", lifecycle="").xml().find("Rule")
     paths = ["Filter/And/Prefix", "Filter/And/Tag/Value", "Expiration/Days"]
     assert list(map(rule.findtext, paths)) == ["<logs>/", "b", "9"]

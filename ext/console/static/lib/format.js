@@ -12,6 +12,7 @@ const rough = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
 const dateAndTime = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+const exactTime = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 const day = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
 const clock = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 
@@ -58,6 +59,11 @@ export function formatDuration(seconds) {
 /** Formats a time, in milliseconds since the epoch or as a Date, in the browser's time zone. */
 export function formatTime(time) {
   return time == null ? UNKNOWN : dateAndTime.format(time);
+}
+
+/** Like `formatTime`, but with seconds. */
+export function formatExactTime(time) {
+  return time == null ? UNKNOWN : exactTime.format(time);
 }
 
 /** Formats a date without its year, such as "26 Dec". */

@@ -58,10 +58,10 @@ export async function readVersioning(bucket, signal) {
   return textOf((await readSetting(bucket, "versioning", signal)).xml, "Status") ?? "";
 }
 
-/** Like `readVersioning`, but returns an empty string if the caller may not know. */
+/** Like `readVersioning`, but returns null if the caller may not know. */
 export function readVersioningIfAllowed(bucket, signal) {
   return readVersioning(bucket, signal).catch((error) =>
-    error.status === 403 ? "" : Promise.reject(error),
+    error.status === 403 ? null : Promise.reject(error),
   );
 }
 

@@ -81,10 +81,15 @@ async function create({ bucket, account = "", hasVersions, isEncrypted, hasLock 
 /** Asks, deletes a bucket, if need be with its content, and returns to the list. */
 export async function deleteBucket(bucket) {
   const removal = new Removal(bucket);
+  const everything = [{ key: "", isDirectory: true }];
+  function count({ target }) {
+    if (target.checked) removal.preview(everything, { withVersions: true });
+    else removal.census.clear();
+  }
   async function action({ name, withContent }, signal) {
     if (name !== bucket) throw new ApiError(400, "The name does not match.");
     if (withContent) {
-      await removal.run([{ key: "", isDirectory: true }], { withVersions: true, signal });
+      await removal.run(everything, { withVersions: true, signal });
       await abortUploads(bucket, signal);
     }
     signal.throwIfAborted();
@@ -97,13 +102,16 @@ export async function deleteBucket(bucket) {
       checkbox("Delete all objects and versions in it, too", {
         name: "withContent",
         hint: "Otherwise the bucket must be empty. Keep this page open until it is done.",
+        onchange: count,
       }),
+      removal.census.element,
       field("Type the name of the bucket to confirm", { name: "name", required: true }),
       removal.element,
     ],
     submit: "Delete bucket",
     action,
   });
+  removal.census.clear();
   if (!isDone) return;
   toast(`The bucket ${bucket} is deleted.`);
   navigate("/buckets");

@@ -8,6 +8,7 @@ import { checkbox, field } from "../../ui/form.js";
 import { badge } from "../../ui/layout.js";
 import { listIfAllowed } from "../access/lists.js";
 import { keyText } from "../objects/names.js";
+import { confirmExpiry } from "./expiry.js";
 import { filterXml, rulesCard } from "./rules.js";
 import {
   buildTransitions,
@@ -39,6 +40,7 @@ function rules(bucket, tiers, signal) {
     ],
     form: (node) => form(parse(node), tiers),
     build: (values, node) => build(values, parse(node)),
+    confirm: (values, node) => confirmExpiry(bucket, values, parse(node)),
   });
 }
 

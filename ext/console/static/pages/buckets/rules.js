@@ -15,7 +15,8 @@ import { openSetting, settingCard } from "./configuration.js";
  * `columns` describe them. `form(rule, root)` returns the inputs for one, which is undefined if it
  * is new, and `build(values, rule)` returns its new XML. `none` is the document without rules, for
  * a setting that cannot be deleted. `preamble(root, values)` returns the XML before the rules, and
- * gets no values when one is deleted. `removal` says what a deletion does.
+ * gets no values when one is deleted. `removal` says what a deletion does. `confirm(values, rule)`
+ * may ask before a rule is saved, and throws to prevent that.
  */
 export function rulesCard(bucket, signal, kind) {
   const { title, description, setting, root, element, columns, empty, form, build } = kind;
@@ -31,8 +32,12 @@ export function rulesCard(bucket, signal, kind) {
         ...stored.dialog,
         title: rule ? "Edit the rule" : "Add a rule",
         body: form(rule, stored.root),
-        action: (values) => {
+        action: async (values) => {
           const built = build(values, rule);
+          if (kind.confirm) {
+            await kind.confirm(values, rule);
+            await stored.dialog.shown.confirm(); // the question may have been open for long
+          }
           return save(rule ? rules.with(rules.indexOf(rule), built) : [...rules, built], values);
         },
       });

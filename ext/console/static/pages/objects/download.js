@@ -1,15 +1,22 @@
 // Starts downloads. The browser streams them to the disk, and shows their progress itself.
 
-import { api, apiUrl } from "../../lib/api.js";
+import { api, ApiError, apiUrl } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
 import { s3Url } from "../../lib/s3.js";
 import { toast } from "../../ui/toast.js";
+import { headObject } from "./copy.js";
 
 const MAX_URL_LENGTH = 8000; // common proxies refuse longer request lines
 
 /** Downloads an object, by default its current version. */
-export function downloadObject(bucket, key, versionId) {
+export async function downloadObject(bucket, key, versionId) {
+  // A browser would save the document of an error under the object's name, so ask first.
+  await headObject({ bucket, key, versionId }).catch((error) => {
+    if (error.code !== "NoSuchKey") throw error;
+    const advice = "If the bucket keeps versions, you can download one under Versions.";
+    throw new ApiError(404, `There is nothing to download, because it was deleted. ${advice}`);
+  });
   save(s3Url({ bucket, key, query: { versionId } }));
 }
 

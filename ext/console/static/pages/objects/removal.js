@@ -10,31 +10,44 @@ import { checkbox } from "../../ui/form.js";
 import { meter } from "../../ui/layout.js";
 import { toast } from "../../ui/toast.js";
 import { readVersioningIfAllowed } from "../buckets/configuration.js";
-import { findObject, listObjects, listVersions } from "./listing.js";
+import { Census, isCurrent, isOld } from "./census.js";
+import { expand } from "./expansion.js";
+import { findObject } from "./listing.js";
 import { entryList, keyLabel } from "./names.js";
 import { nullVersionCheck } from "./null-version.js";
 import { CONNECTIONS } from "./transfer.js";
 
 const NOT_IN_XML = /[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]/;
+const CURRENT = { label: "To be deleted", noun: "object", selects: isCurrent };
+const OLD = { label: "Also to be deleted", noun: "old version", selects: isOld };
 
 /** Asks, and then deletes the entries of a listing. Resolves to true if all of them are gone. */
 export async function confirmRemoval(bucket, entries) {
   const versioning = await readVersioningIfAllowed(bucket);
   const read = () => Promise.all([readVersioningIfAllowed(bucket), findReplaced(bucket, entries)]);
   const removal = new Removal(bucket);
-  const consequence = {
-    Enabled: "The bucket keeps versions, so deleted objects can be restored.",
-    Suspended: "Versioning is suspended. What was written without versioning cannot be restored.",
-  };
+  const isOneObject = entries.length === 1 && !entries[0].isDirectory;
+  const consequence = h("p");
+  function describe(withVersions) {
+    fill(
+      consequence,
+      withVersions ? "Nothing of this can be restored." : describeConsequence(versioning),
+    );
+    if (isOneObject && !withVersions) removal.census.clear();
+    else removal.preview(entries, { withVersions });
+  }
+  describe(false);
   const isDone = await confirmDialog({
     title: entries.length > 1 ? `Delete ${plural(entries.length, "item")}?` : "Delete this item?",
     body: [
       entryList(bucket, entries),
-      h("p", consequence[versioning] ?? "This cannot be undone."),
+      removal.census.element,
+      consequence,
       versioning &&
         checkbox("Delete all versions, too", {
           name: "withVersions",
           hint: "This cannot be undone.",
+          onchange: ({ target }) => describe(target.checked),
         }),
       removal.element,
     ],
@@ -42,8 +55,20 @@ export async function confirmRemoval(bucket, entries) {
     shown: new Shown("An object or the bucket's versioning has changed", [versioning, []], read),
     action: ({ withVersions }, signal) => removal.run(entries, { withVersions, signal }),
   });
-  if (removal.count) toast(`Deleted ${removal.summary}.`);
+  removal.census.clear();
+  if (removal.count) toast(`Deleted ${removal.summary}.`, isDone ? "ok" : "warning");
   return isDone;
+}
+
+function describeConsequence(versioning) {
+  if (versioning === null) {
+    return "This can be undone only if the bucket keeps versions, which your policies do not let you see.";
+  }
+  const consequences = {
+    Enabled: "The bucket keeps versions, so deleted objects can be restored.",
+    Suspended: "Versioning is suspended. What was written without versioning cannot be restored.",
+  };
+  return consequences[versioning] ?? "This cannot be undone.";
 }
 
 // Returns the keys that hold another object than their entry describes. One that is gone loses nothing.
@@ -65,6 +90,12 @@ export class Removal {
 
   constructor(bucket) {
     this.bucket = bucket;
+    this.census = new Census(bucket);
+  }
+
+  /** Shows in the `census` what `run` would delete. */
+  preview(entries, { withVersions }) {
+    this.census.count(entries, withVersions ? [CURRENT, OLD] : [CURRENT], { withVersions });
   }
 
   /** What has been deleted so far, such as "12 objects". */
@@ -79,13 +110,16 @@ export class Removal {
   async run(entries, { withVersions, signal }) {
     [this.#noun, this.#refused] = [withVersions ? "version" : "object", [0, null]];
     const needsListing = (entry) => entry.isDirectory || withVersions;
+    this.census.clear();
     this.element.hidden = false;
     try {
       this.#check = withVersions ? null : await nullVersionCheck(this.bucket, signal);
       const plain = entries.filter((entry) => !needsListing(entry) && !entry.isDeleted);
       await this.#delete(plain, signal);
       for (const entry of entries.filter(needsListing)) {
-        await this.#deleteListed(entry, withVersions ? listVersions : listObjects, signal);
+        for await (const page of expand(this.bucket, entry, { withVersions, signal })) {
+          await this.#delete(page, signal);
+        }
       }
     } finally {
       this.element.hidden = true;
@@ -93,16 +127,6 @@ export class Removal {
     const [count, reason] = this.#refused;
     if (count)
       throw new ApiError(409, `${plural(count, this.#noun)} could not be deleted. ${reason}`);
-  }
-
-  async #deleteListed({ key, isDirectory }, list, signal) {
-    let cursor = null;
-    do {
-      const { entries, next } = await list({ bucket: this.bucket, prefix: key, cursor, signal });
-      const own = entries.filter((entry) => isDirectory || entry.key === key);
-      await this.#delete(own, signal);
-      cursor = isDirectory || next?.key === key ? next : null;
-    } while (cursor);
   }
 
   async #delete(chosen, signal) {

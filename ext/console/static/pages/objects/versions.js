@@ -2,7 +2,7 @@
 
 import { ApiError } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
-import { formatBytes, formatTime } from "../../lib/format.js";
+import { formatBytes, formatExactTime } from "../../lib/format.js";
 import { s3 } from "../../lib/s3.js";
 import { Shown } from "../../lib/shown.js";
 import { button, menu } from "../../ui/button.js";
@@ -10,7 +10,7 @@ import { confirmDialog } from "../../ui/dialog.js";
 import { badge } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
 import { toast } from "../../ui/toast.js";
-import { readVersioning } from "../buckets/configuration.js";
+import { readVersioningIfAllowed } from "../buckets/configuration.js";
 import { copyObject, headObject } from "./copy.js";
 import { downloadObject } from "./download.js";
 import { listVersions } from "./listing.js";
@@ -38,7 +38,9 @@ export async function versions({ bucket, key, signal, changed }) {
   }
   const found = await load();
   if (!found.length) return emptyState({ icon: "history", title: "This object has no versions" });
-  const isUnversioned = found.length === 1 && found[0].versionId === "null";
+  const hasNoHistory = found.length === 1 && found[0].versionId === "null";
+  const isUnversioned =
+    hasNoHistory && ["", "Suspended"].includes(await readVersioningIfAllowed(bucket, signal));
   const hint =
     "Turn on versioning in the bucket's settings to keep what is overwritten or deleted.";
   return [list, more, isUnversioned && h("p.hint", hint)];
@@ -51,7 +53,7 @@ async function findNewest(bucket, key) {
 
 function row(bucket, version, { shown, changed }) {
   const { key, versionId, isLatest, isDeleted } = version;
-  const time = formatTime(version.modified);
+  const time = formatExactTime(version.modified);
   const subject = keyText(`${bucket}/${key}`);
   async function erase() {
     if (versionId === "null" && !(await isStillStored(bucket, version))) {
@@ -122,11 +124,16 @@ async function isStillStored(bucket, { key, versionId, modified, size }) {
 }
 
 async function confirmUnlessVersioned(bucket, subject) {
-  if ((await readVersioning(bucket).catch(() => "")) === "Enabled") return true;
+  const versioning = await readVersioningIfAllowed(bucket);
+  if (versioning === "Enabled") return true;
+  const condition =
+    versioning === null
+      ? "Your policies do not let you see whether versioning is suspended. If it is"
+      : "While versioning is suspended";
   return confirmDialog({
     title: "Restore this version?",
     subject,
-    body: 'While versioning is suspended, this replaces the version "null" for good. That is what was last written without versioning.',
+    body: `${condition}, this replaces the version "null" for good. That is what was last written without versioning.`,
     submit: "Restore",
   });
 }
