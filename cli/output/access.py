@@ -235,6 +235,8 @@ def _state(row: iam.UserInfo | iam.AccessKeyInfo | iam.EncryptionKeyInfo | group
         return "secret lost: key rotate"
     if isinstance(row, iam.AccessKeyInfo) and row.is_expired:
         return "expired"
+    if isinstance(row, iam.AccessKeyInfo) and row.is_user_disabled and not row.disabled:
+        return "user disabled"
     return "disabled" if row.disabled else "active"
 
 

@@ -102,6 +102,7 @@ class AccessKeyInfo(AdminResponse, frozen=True):
     expires_ms: int | None
     is_expired: bool
     policy: str | None  # the document that narrows the user's permissions
+    is_user_disabled: bool = False  # the key is refused as long as that is so
 
 
 class NewKeyPair(AdminResponse, frozen=True):

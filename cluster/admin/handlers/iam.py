@@ -102,7 +102,9 @@ async def _set_password(context: AdminContext, request: api.SetPassword) -> None
     await context.node.core.passwords.set(request.user, request.password)
 
 
-def describe_key(context: AdminContext, key: AccessKey) -> api.AccessKeyInfo:
+def describe_key(
+    context: AdminContext, key: AccessKey, *, is_user_disabled: bool = False
+) -> api.AccessKeyInfo:
     """Returns what may be shown of an access key."""
     return api.AccessKeyInfo(
         access_key=key.key_id,
@@ -113,15 +115,21 @@ def describe_key(context: AdminContext, key: AccessKey) -> api.AccessKeyInfo:
         expires_ms=key.expires_ms,
         is_expired=(key.expires_ms or math.inf) <= context.node.directory.editor.runtime.wall_ms(),
         policy=key.policy or None,
+        is_user_disabled=is_user_disabled,
     )
 
 
 async def _list_keys(context: AdminContext, request: api.ListAccessKeys) -> list[api.AccessKeyInfo]:
-    keys = context.node.directory.access_keys
+    directory = context.node.directory
     if request.key is UNSET:
-        return [describe_key(context, key) for key in await keys.list()]
-    named = await keys.find(request.key)
-    return [describe_key(context, named)] if named else []
+        keys = await directory.access_keys.list()
+        disabled = {user.name for user in await directory.users() if user.disabled}
+        return [describe_key(context, key, is_user_disabled=key.user in disabled) for key in keys]
+    named = await directory.access_keys.find(request.key)
+    if named is None:
+        return []
+    user = await directory.find_user(named.user)
+    return [describe_key(context, named, is_user_disabled=user is not None and user.disabled)]
 
 
 async def _rotate_key(context: AdminContext, request: api.RotateAccessKey) -> api.NewKeyPair:

@@ -254,6 +254,10 @@ def test_a_browser_signs_in_through_a_provider_on_another_site(node, provider, c
     console.check("single-sign-on")
     sign_in("gil")
     expect(page.locator(".shell")).to_contain_text("oidc:corp:gil")
+    console.visit("/access/providers")
+    console.press("Actions for corp")
+    page.get_by_role("menuitem", name="Delete").click()
+    expect(page.get_by_role("dialog")).to_contain_text("take away your own access")
 
 
 def test_a_provider_that_goes_down_and_returns_with_a_new_key(node, provider):

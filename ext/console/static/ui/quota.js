@@ -10,6 +10,12 @@ import { meter } from "./layout.js";
 
 const UNITS = BYTE_UNITS.slice(0, -1);
 const DEFAULT_UNIT = 3;
+const SCOPES = {
+  bucket: "Writes to this bucket are refused if they would exceed a limit.",
+  account:
+    "The buckets of this account count together. Writes to them are refused if they would exceed a limit.",
+  user: "Only the buckets that this user has created count, whoever writes to them. What the user writes to other buckets is not limited, so give those a quota of their own.",
+};
 
 /** Returns the size, with a bar for the fuller of the two limits if there is one. */
 export function quotaCell(usage) {
@@ -62,10 +68,8 @@ export function editQuota(kind, usage) {
   return editDialog({
     title: `Quota of ${usage[kind]}`,
     body: [
-      h(
-        "p",
-        "Writes that would exceed a limit are refused. Old versions count, too. A limit of 0 means none.",
-      ),
+      h("p", SCOPES[kind]),
+      h("p", "Old versions and unfinished uploads count, too. A limit of 0 means none."),
       h(
         "div.field-pair",
         field("Size", {

@@ -8,8 +8,9 @@ import { button, menu } from "../../ui/button.js";
 import { editDialog, removeDialog, report } from "../../ui/edit.js";
 import { field, select } from "../../ui/form.js";
 import { badge, banner, card } from "../../ui/layout.js";
+import { live } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
-import { timeAgo } from "../../ui/text.js";
+import { message, timeAgo } from "../../ui/text.js";
 import { addButton, listIfAllowed, nameCell } from "./lists.js";
 
 const LABELS = { "master-key": "Master key", authority: "Certificate authority" };
@@ -17,17 +18,23 @@ const WAITING_PERIODS = [30, 14, 7].map((days) => [days, `${days} days`]);
 
 /** Loads the tab. */
 export async function encryptionTab(signal) {
-  const { secrets, rotation } = await api.get("/cluster/secrets", {}, { signal });
+  const loadSecrets = () => api.get("/cluster/secrets", {}, { signal });
   const keys = await listIfAllowed("admin:ListEncryptionKeys", "/encryption-keys", signal);
   return {
     description: "The secrets that all nodes share, and the keys that clients name for SSE-KMS.",
     actions: addButton("admin:CreateEncryptionKey", "Create key", createKey),
     content: [
-      rotation && rotationBanner(rotation),
-      card({ title: "Secrets of the cluster" }, secretsTable(secrets, rotation)),
+      live(signal, loadSecrets, secretsSection),
       keys.length > 0 && card({ title: "Encryption keys" }, keysTable(keys)),
     ],
   };
+}
+
+function secretsSection({ secrets, rotation }) {
+  return [
+    rotation && rotationBanner(rotation),
+    card({ title: "Secrets of the cluster" }, secretsTable(secrets, rotation)),
+  ];
 }
 
 function secretsTable(rows, rotation) {
@@ -72,7 +79,7 @@ function rotationBanner({ step, description, waiting_for: awaited }) {
     });
   return banner(
     "warning",
-    h("p", h("strong", "A rotation is in progress. "), description),
+    h("p", h("strong", "A rotation is in progress. "), message(description)),
     awaited.map((node) => h("p", `Waiting for node ${node.node_name}: ${reason(node)}.`)),
     mayCancel && button("Cancel the rotation", { onclick: cancel }),
     step === "confirm" && may("admin:ConfirmRotation") && button("Finish", { onclick: finish }),

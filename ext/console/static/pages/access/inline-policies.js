@@ -7,6 +7,7 @@ import { openDialog } from "../../ui/dialog.js";
 import { editDialog } from "../../ui/edit.js";
 import { checkbox } from "../../ui/form.js";
 import { nameList } from "./lists.js";
+import { concernsCaller, ownRightsWarning } from "./own-rights.js";
 import { policyEditor, policyText } from "./policy-editor.js";
 import { USER_TEMPLATES } from "./policy-templates.js";
 
@@ -21,28 +22,30 @@ export function inlinePolicyItems(kind, holder) {
   return holder.inline_policies.map((policy) => ({
     label: `Inline policy ${policy}`,
     icon: "policy",
-    onclick: () => open({ kind, name: holder[kind], policy }),
+    onclick: () => open({ kind, name: holder[kind], policy }, concernsCaller(holder)),
   }));
 }
 
-async function open(subject) {
+async function open(subject, isOwn) {
   const { document } = await api.get("/inline-policy", subject);
   const title = `Inline policy ${subject.policy} of ${subject.name}`;
   if (!may("admin:SetInlinePolicy")) return openDialog({ title, body: policyText(document) });
   const removal = may("admin:RemoveInlinePolicy") && checkbox("Delete this policy instead", {});
   const read = () => unlessMissing(api.get("/inline-policy", subject));
   const shown = new Shown("The policy has changed", { document }, read, (one) => one.document);
+  const editor = policyEditor({ document, templates: USER_TEMPLATES });
   function action(values) {
     if (removal && removal.querySelector("input").checked) {
       return api.post("/inline-policy/remove", subject);
     }
+    editor.requireEdit();
     shown.expect(values);
     return api.post("/inline-policy/set", { ...subject, document: values.document });
   }
   return editDialog({
     title,
     kind: "wide",
-    body: [policyEditor({ document, templates: USER_TEMPLATES }), removal],
+    body: [isOwn && ownRightsWarning(), editor, removal],
     shown,
     action,
   });

@@ -129,11 +129,12 @@ export function removeKeyItem(path, key, shown) {
   return { label: "Delete", icon: "trash", kind: "danger", onclick };
 }
 
-function state({ disabled, needs_rotation: needsRotation, expires_ms: expires, policy }) {
-  if (needsRotation) return badge("danger", "Needs a new secret");
-  if (expires && expires < Date.now()) return badge("neutral", "Expired");
-  if (disabled) return badge("warning", "Disabled");
-  return badge("ok", policy ? "Active, with its own policy" : "Active");
+function state(key) {
+  if (key.needs_rotation) return badge("danger", "Needs a new secret");
+  if (key.is_expired) return badge("neutral", "Expired");
+  if (key.disabled) return badge("warning", "Disabled");
+  if (key.is_user_disabled) return badge("warning", "Its user is disabled");
+  return badge("ok", key.policy ? "Active, with its own policy" : "Active");
 }
 
 function actions(row) {

@@ -3,7 +3,7 @@
 import { api, ApiError } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
-import { may } from "../../lib/session.js";
+import { caller, may } from "../../lib/session.js";
 import { Shown } from "../../lib/shown.js";
 import { button, menu } from "../../ui/button.js";
 import { editDialog, removeDialog, report } from "../../ui/edit.js";
@@ -21,6 +21,7 @@ import {
   nothingYet,
   policyNames,
 } from "./lists.js";
+import { ownRightsWarning } from "./own-rights.js";
 
 const STATES = {
   active: ["ok", "Active"],
@@ -69,6 +70,10 @@ function listUsers(signal) {
   return listIfAllowed("admin:ListLdapUsers", "/ldap/users", signal);
 }
 
+function warnIfSignedInWithIt() {
+  return caller().user.startsWith("ldap:") && ownRightsWarning();
+}
+
 function warnings({ settings, without_password_time: untimed }) {
   return [
     settings.allow_plaintext &&
@@ -87,7 +92,13 @@ function settingsCard(directory, users) {
     removeDialog({
       shown: new Shown("The directory has changed", [directory, users], read, essence),
       title: "Disconnect the directory?",
-      text: `The policies of its groups and ${plural(users.length, "user")} with all access keys are deleted.`,
+      body: [
+        warnIfSignedInWithIt(),
+        h(
+          "p",
+          `The policies of its groups and ${plural(users.length, "user")} with all access keys are deleted.`,
+        ),
+      ],
       submit: "Disconnect",
       done: "The directory is disconnected.",
       action: () => api.post("/ldap/remove", { force: users.length > 0 }),
@@ -134,7 +145,7 @@ function groupActions(row) {
   const remove = () =>
     removeDialog({
       title: "Take all policies from this group?",
-      text: group,
+      body: [warnIfSignedInWithIt(), h("p", group)],
       shown: shownGroup(row),
       submit: "Revoke",
       done: "The group has no policies.",
@@ -177,7 +188,7 @@ async function editGroup(row) {
   });
   return editDialog({
     title: "Policies of a group",
-    body: [input, choices],
+    body: [group && warnIfSignedInWithIt(), input, choices],
     shown: group && shownGroup(row),
     async action(values) {
       if (!group) await requireNoPolicies(values.group);

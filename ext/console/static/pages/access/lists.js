@@ -9,6 +9,7 @@ import { editDialog, report } from "../../ui/edit.js";
 import { checkbox, field, textarea } from "../../ui/form.js";
 import { badge, card } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
+import { concernsCaller, ownRightsWarning } from "./own-rights.js";
 
 /** Returns the result of an operation that lists something, or an empty list without its `action`. */
 export async function listIfAllowed(action, path, signal) {
@@ -78,10 +79,17 @@ export function switchItem(kind, name, row) {
   const isDisabled = row.disabled;
   const label = isDisabled ? "Enable" : "Disable";
   const action = `admin:${label}${{ user: "User", group: "Group", key: "AccessKey" }[kind]}`;
+  const done = `The ${kind} ${name} is ${label.toLowerCase()}d.`;
+  const send = () => api.post(`/${kind}/${label.toLowerCase()}`, { [kind]: name });
   async function onclick() {
-    await shownRow(kind, row).confirm();
-    await api.post(`/${kind}/${label.toLowerCase()}`, { [kind]: name });
-    report(`The ${kind} ${name} is ${label.toLowerCase()}d.`);
+    const shown = shownRow(kind, row);
+    if (!isDisabled && concernsCaller(row)) {
+      const question = { title: `Disable ${name}?`, body: ownRightsWarning(), submit: label };
+      return editDialog({ ...question, danger: true, done, shown, action: send });
+    }
+    await shown.confirm();
+    await send();
+    report(done);
   }
   return may(action) && { label, icon: isDisabled ? "play" : "pause", onclick };
 }
@@ -120,7 +128,12 @@ export function editNames({ title, legend, all, kind, row, list, add, remove }) 
       await remove(name);
     }
   }
-  return editDialog({ title, body: choices, shown, action });
+  return editDialog({
+    title,
+    body: [concernsCaller(row) && ownRightsWarning(), choices],
+    shown,
+    action,
+  });
 }
 
 /** Opens the form for the policies of the "user", "group" or "role" that `holder` describes. */

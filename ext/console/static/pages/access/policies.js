@@ -11,6 +11,7 @@ import { filteredTable } from "../../ui/filtered-table.js";
 import { field } from "../../ui/form.js";
 import { badge } from "../../ui/layout.js";
 import { addButton, listIfAllowed, nameList } from "./lists.js";
+import { concernsCaller, ownRightsWarning } from "./own-rights.js";
 import { policyEditor, policyText } from "./policy-editor.js";
 import { USER_TEMPLATES } from "./policy-templates.js";
 
@@ -26,6 +27,7 @@ export async function policiesTab(signal) {
     [...groups, ...roles, ...users]
       .filter((holder) => holder.policies.includes(policy))
       .map(({ user, group, role }) => user ?? (group ? `group ${group}` : `role ${role}`));
+  const own = new Set([...groups, ...users].filter(concernsCaller).flatMap((one) => one.policies));
   const name = ({ policy, built_in: isBuiltIn }) =>
     h("span.row", h("strong", policy), isBuiltIn && badge("info", "Built in"));
   return {
@@ -41,13 +43,13 @@ export async function policiesTab(signal) {
           title: "Attached to",
           cell: (row) => nameList(holders(row)),
         },
-        { title: "Actions", actions: true, cell: actions },
+        { title: "Actions", actions: true, cell: (row) => actions(row, own.has(row.policy)) },
       ],
     }),
   };
 }
 
-function actions({ policy, built_in: isBuiltIn }) {
+function actions({ policy, built_in: isBuiltIn }, isOwn) {
   const read = async () => (await api.get("/policy", { policy })).document;
   const isEditable = !isBuiltIn && may("admin:SetPolicy");
   const show = async () => openDialog({ title: policy, body: policyText(await read()) });
@@ -56,12 +58,14 @@ function actions({ policy, built_in: isBuiltIn }) {
   async function edit() {
     const document = await read();
     const shown = shownAs(document);
+    const editor = policyEditor({ document, templates: USER_TEMPLATES });
     return editDialog({
       title: `Edit ${policy}`,
       kind: "wide",
-      body: policyEditor({ document, templates: USER_TEMPLATES }),
+      body: [isOwn && ownRightsWarning(), editor],
       shown,
       action(values) {
+        editor.requireEdit();
         shown.expect(values.document);
         return api.post("/policy/set", { policy, document: values.document, exists: true });
       },
@@ -105,15 +109,16 @@ function actions({ policy, built_in: isBuiltIn }) {
 }
 
 function createPolicy(document) {
+  const editor = policyEditor({ document, templates: USER_TEMPLATES, isNew: true });
   return editDialog({
     title: "Create a policy",
     kind: "wide",
-    body: [
-      field("Name", { name: "policy", required: true }),
-      policyEditor({ document, templates: USER_TEMPLATES }),
-    ],
+    body: [field("Name", { name: "policy", required: true }), editor],
     submit: "Create policy",
     done: "The policy is created.",
-    action: (values) => api.post("/policy/set", { ...values, exists: false }),
+    action(values) {
+      editor.requireEdit();
+      return api.post("/policy/set", { ...values, exists: false });
+    },
   });
 }

@@ -10,7 +10,7 @@ const WRITE = [
 ];
 const LIST = ["s3:ListBucket", "s3:ListBucketVersions"];
 
-const bucketArn = ({ bucket }) => `arn:aws:s3:::${bucket || "BUCKET"}`;
+const bucketArn = ({ bucket }) => `arn:aws:s3:::${bucket}`;
 const objectsArn = (values) => `${bucketArn(values)}/${values.prefix ?? ""}*`;
 
 function onObjects(actions, values, principal) {
@@ -38,7 +38,7 @@ function seeing(values) {
 function forUser(actions) {
   return (values) => {
     const principal = {
-      AWS: `arn:aws:iam::${values.account || "root"}:user/${values.user || "USER"}`,
+      AWS: `arn:aws:iam::${values.account || "root"}:user/${values.user}`,
     };
     return [listing(values, principal), onObjects(actions, values, principal)];
   };

@@ -2,7 +2,7 @@
 
 import { api, ApiError, apiUrl } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
-import { may } from "../../lib/session.js";
+import { caller, may } from "../../lib/session.js";
 import { findRow, shownRow } from "../../lib/shown.js";
 import { menu } from "../../ui/button.js";
 import { editDialog, removeDialog } from "../../ui/edit.js";
@@ -10,6 +10,7 @@ import { filteredTable } from "../../ui/filtered-table.js";
 import { checkbox, field, textarea } from "../../ui/form.js";
 import { toast } from "../../ui/toast.js";
 import { addButton, nameCell, nameList, nothingYet } from "./lists.js";
+import { ownRightsWarning } from "./own-rights.js";
 
 /** Loads the tab. */
 export async function providersTab(signal) {
@@ -44,7 +45,7 @@ function actions(row) {
     removeDialog({
       title: `Delete ${provider}?`,
       shown: shownProvider(row),
-      text: "The sessions of all its identities end.",
+      body: [warnIfSignedInWith(provider), h("p", "The sessions of all its identities end.")],
       done: "The provider is deleted.",
       action: () => api.post("/oidc-provider/remove", { provider }),
     });
@@ -57,6 +58,11 @@ function actions(row) {
       onclick: remove,
     },
   ]);
+}
+
+function warnIfSignedInWith(provider) {
+  const { name, user } = caller();
+  return (user || name).startsWith(`oidc:${provider}:`) && ownRightsWarning();
 }
 
 function addProvider() {
@@ -84,7 +90,11 @@ function editProvider(row) {
   return editDialog({
     shown: shownProvider(row),
     title: `Provider ${provider}`,
-    body: [h("p", "Any change ends the sessions of its identities."), inputs(settings, hasSecret)],
+    body: [
+      warnIfSignedInWith(provider),
+      h("p", "Any change ends the sessions of its identities."),
+      inputs(settings, hasSecret),
+    ],
     action: (values) => store(provider, settings, values),
   });
 }

@@ -23,6 +23,7 @@ import {
   switchItem,
 } from "./lists.js";
 import { addUser } from "./new-user.js";
+import { concernsCaller, ownRightsWarning } from "./own-rights.js";
 import { newPasswordField } from "./own.js";
 
 /** Loads the tab. */
@@ -112,6 +113,7 @@ function setPassword(row) {
   return editDialog({
     title: `Password of ${user}`,
     body: [
+      concernsCaller(row) && ownRightsWarning(),
       h("p", "The user will be signed out everywhere. Its access keys keep working."),
       input,
       hasPassword && checkbox("Remove the password instead", { onchange }),

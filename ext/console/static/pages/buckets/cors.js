@@ -3,7 +3,9 @@
 import { api, ApiError } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { children, textOf, xml } from "../../lib/s3.js";
-import { checkbox, field } from "../../ui/form.js";
+import { checkbox, field, words } from "../../ui/form.js";
+import { badge } from "../../ui/layout.js";
+import { canMatch, explainMismatch } from "./origins.js";
 import { rulesCard } from "./rules.js";
 
 const METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE"];
@@ -22,7 +24,7 @@ export async function corsCard(bucket, signal) {
     empty: `There are no rules, so ${otherwise}.`,
     removal: `It stops applying at once. If no rule is left, ${otherwise}.`,
     columns: [
-      { title: "Origins", wide: true, cell: (rule) => list(rule, "AllowedOrigin") },
+      { title: "Origins", wide: true, cell: originsCell },
       { title: "Methods", cell: (rule) => list(rule, "AllowedMethod") },
       { title: "Headers", cell: (rule) => list(rule, "AllowedHeader") },
     ],
@@ -36,6 +38,12 @@ function describeDefault(origins) {
   if (!origins.length) return "browsers do not let such scripts read the answers";
   const allowed = origins.includes("*") ? "all websites" : origins.join(", ");
   return `this node allows the scripts of ${allowed}`;
+}
+
+function originsCell(rule) {
+  return children(rule, "AllowedOrigin").map(({ textContent: origin }) =>
+    h("p", origin, !canMatch(origin) && [" ", badge("warning", "Never matches")]),
+  );
 }
 
 function list(rule, name) {
@@ -68,11 +76,9 @@ function form(rule) {
 }
 
 function build(values, rule) {
-  const each = (name) =>
-    values[name]
-      .split(/[\s,]+/)
-      .filter(Boolean)
-      .map((value) => xml(name, value));
+  const useless = words(values.AllowedOrigin).find((origin) => !canMatch(origin));
+  if (useless) throw new ApiError(400, explainMismatch(useless));
+  const each = (name) => words(values[name]).map((value) => xml(name, value));
   const methods = METHODS.filter((name) => values[name]).map((name) => xml("AllowedMethod", name));
   if (!methods.length) throw new ApiError(400, "Choose at least one method.");
   const lists = ["AllowedOrigin", "AllowedHeader", "ExposeHeader", "MaxAgeSeconds"].flatMap(each);

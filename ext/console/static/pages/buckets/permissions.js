@@ -16,6 +16,8 @@ const EFFECTS = {
   BlockPublicPolicy: "A new public policy is refused.",
   RestrictPublicBuckets: "A public policy has no effect.",
 };
+const USUAL =
+  "A policy can still make objects public. With the extension for MinIO's clients, every new bucket begins like this.";
 const BLOCKS = Object.keys(EFFECTS);
 
 /** Returns the content of the tab. */
@@ -39,14 +41,19 @@ export function permissionsTab(bucket, signal) {
 async function policy(bucket, signal) {
   const stored = await openSetting(bucket, "policy", signal, "The policy has changed");
   const document = stored.text;
-  const edit = () =>
-    editDialog({
+  function edit() {
+    const editor = policyEditor({ document, bucket, templates: BUCKET_TEMPLATES });
+    return editDialog({
       shown: stored.dialog.shown,
       title: `Policy of ${bucket}`,
       kind: "wide",
-      body: policyEditor({ document, bucket, templates: BUCKET_TEMPLATES }),
-      action: (values) => stored.write(values.document),
+      body: editor,
+      action(values) {
+        editor.requireEdit();
+        return stored.write(values.document);
+      },
     });
+  }
   const remove = () =>
     removeDialog({
       ...stored.dialog,
@@ -118,8 +125,9 @@ async function block(bucket, signal) {
       action: () => stored.write(null),
     });
   const isComplete = active.length === BLOCKS.length;
+  const isUsual = active.join() === "IgnorePublicAcls";
   const partly = active.length
-    ? [badge("info", "Partly"), active.map((name) => ` ${EFFECTS[name]}`)]
+    ? [badge("info", "Partly"), active.map((name) => ` ${EFFECTS[name]}`), isUsual && ` ${USUAL}`]
     : [badge("neutral", "Off"), " A policy or an ACL can make objects public."];
   return {
     content: h(

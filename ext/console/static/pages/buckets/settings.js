@@ -106,7 +106,7 @@ async function encryption(bucket, signal) {
 async function editEncryption(stored, rule, algorithm, keyName) {
   const keys = may("admin:ListEncryptionKeys") ? await api.get("/encryption-keys") : [];
   const names = keys.filter((key) => !key.disabled).map((key) => key.encryption_key);
-  const hint = `For SSE-KMS. ${names.length ? `These keys exist: ${names.join(", ")}.` : "An administrator creates keys on the command line."}`;
+  const hint = `For SSE-KMS. ${names.length ? `These keys exist: ${names.join(", ")}.` : "An administrator creates keys under Access > Encryption."}`;
   const choice = (value, label) =>
     checkbox(label, {
       type: "radio",
