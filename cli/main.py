@@ -43,7 +43,7 @@ _GROUPS = {
     "replication": ("cli.commands.data.replication", "replication"),
     "role": ("cli.commands.roles", "role"),
     "salvage": ("cli.salvage.command", "salvage_command"),
-    "scrub": ("cli.commands.healing", "scrub"),
+    "scrub": ("cli.commands.scrub", "scrub"),
     "server": ("cli.minio.command", "server"),
     "share": ("cli.commands.data.share", "share"),
     "status": ("cli.commands.status", "cluster_status"),

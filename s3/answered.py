@@ -12,6 +12,7 @@ import msgspec
 import trio
 
 from cluster.base.meters import GaugeMeter
+from cluster.base.request_waits import RequestWaits, begin_waits
 from cluster.objects.model import Bucket
 from s3.buckets.held import HeldBuckets
 from s3.protocol.messages import ReadVersion, RequestHead, Response
@@ -76,6 +77,11 @@ class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     seconds: float  # from the end of the request's head until the kernel had the whole response
     # It is set for every 5xx status, and for a signature that a proxy may have broken.
     reason: str | None = None
+    denial: str | None = None  # why the request, or a key of a DeleteObjects, was denied
+    claimed_key: str | None = (
+        None  # of a refused signature; only its beginning if the key is unknown
+    )
+    waits: RequestWaits = {}
     started: float = 0.0  # seconds since 1970
     first_byte_seconds: float = 0.0  # until the status and the headers were known
     received_bytes: int = 0  # of the request's body
@@ -84,6 +90,7 @@ class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     account: str | None = None
     user: str | None = None  # None for an account's own key
     version_id: str | None = None  # the version that was read, written or deleted
+    named_version_id: str | None = None  # the version that a DELETE has asked for
     copy_source: str | None = None  # the header x-amz-copy-source
     deleted: Sequence[tuple[str, str | None]] = ()  # the keys and version ids of a DeleteObjects
     read: ReadVersion | None = None  # set if a read of an object's data or attributes has succeeded
@@ -103,6 +110,8 @@ class RequestTrace:
     identity: Identity | None = None
     code: str | None = None
     reason = ""  # why the request has failed
+    denial: str | None = None
+    _claimed_key: str | None = None
     is_counted = False  # against the rate limit of its bucket
     _status = NO_RESPONSE
     _first_byte_seconds: float | None = None
@@ -129,7 +138,12 @@ class RequestTrace:
         self._started = started
         self._emit = emit
         self._began = trio.current_time()
+        self._waits = begin_waits()
         REQUESTS_IN_FLIGHT.add(1)
+
+    def note_claim(self, access_key: str, *, is_known: bool) -> None:
+        """Notes the key of a signature that may be refused. An unknown one may be a secret in the wrong field."""
+        self._claimed_key = access_key if is_known else f"{access_key[: len(access_key) // 3]}…"
 
     def begin_response(self, response: Response) -> None:
         """Makes the end of this response publish the event."""
@@ -142,6 +156,7 @@ class RequestTrace:
         self._length = response.length
         self._deleted = response.deleted
         self._read = response.read
+        self.denial = self.denial or response.denial
         response.on_end = self._publish
 
     def abandon(self, received: int) -> None:
@@ -172,6 +187,9 @@ class RequestTrace:
                 code=self.code,
                 seconds=seconds,
                 reason=self.reason or None,
+                denial=self.denial,
+                claimed_key=None if identity.access_key else self._claimed_key,
+                waits=self._waits,
                 started=self._started,
                 first_byte_seconds=first_byte_seconds,
                 received_bytes=received,
@@ -180,6 +198,7 @@ class RequestTrace:
                 account=identity.owner or None,
                 user=(identity.actor or identity).user or None,
                 version_id=self._version_id,
+                named_version_id=route.query.get("versionId") if head.method == "DELETE" else None,
                 copy_source=self.headers.get(b"x-amz-copy-source"),
                 deleted=self._deleted,
                 read=self._read,

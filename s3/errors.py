@@ -209,9 +209,9 @@ MAX_ECHO_CHARACTERS = 2048
 class S3Error(Exception):
     """An S3 error response.
 
-    `fields` become elements of the error body, and `headers` are added to the response. `reason` appears only in the
-    log, so it may name nodes and paths; every 503 and 507 has one. The message and the fields often echo parts of the
-    request, so each is truncated to MAX_ECHO_CHARACTERS.
+    `fields` become elements of the error body, and `headers` are added to the response. `reason` is shown only to
+    operators, so it may name nodes, paths and policies; every 503 and 507 has one. The message and the fields often
+    echo parts of the request, so each is truncated to MAX_ECHO_CHARACTERS.
     """
 
     def __init__(

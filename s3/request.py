@@ -297,6 +297,13 @@ class Access(Protocol):
         """Returns whether the error would reveal to a caller who may not list the bucket that a key does not exist."""
         ...
 
+    def denial(self, *, is_concealing: bool = False) -> S3Error:
+        """Returns AccessDenied, with the explanation of the last permission that was refused as its `reason`.
+
+        `is_concealing` says that this follows `must_conceal`.
+        """
+        ...
+
     async def renew(self, identity: Identity) -> None:
         """Checks all permissions required so far again, for the caller as it is now. Raises S3Error (AccessDenied)."""
         ...
@@ -425,7 +432,8 @@ async def find_bucket(
     bucket = await request.access.bucket(request.bucket if name is None else name)
     owner = request.headers.get(expected_owner)
     if owner is not None and owner != bucket.owner:
-        raise S3Error("AccessDenied")
+        reason = f"the bucket belongs to account {bucket.owner}, and the request expects another"
+        raise S3Error("AccessDenied", reason=reason)
     return bucket
 
 

@@ -205,12 +205,12 @@ class S3Service:
                 response = await self._answer_delegated(head, body, identify, trace)
         except S3Error as error:
             trace.reason = error.reason or (error.message if error.status >= 500 else "")
-            trace.code = error.code
+            _note_error(trace, error)
             response = _error_response(head, error, request_id)
         except ClusterError as error:
             translated = translate(error, subject_of(trace.route, trace.headers))
             trace.reason = translated.reason
-            trace.code = translated.code
+            _note_error(trace, translated)
             response = _error_response(head, translated, request_id)
         except BodyError:
             # The connection cannot be used again. The client may still read the answer.
@@ -292,7 +292,7 @@ class S3Service:
             return await self._cors.answer_preflight(head, route.bucket)
         if route.operation == POST_OBJECT:
             return await self._post_object(head, body, trace)
-        verified, credential = await self._authenticate(sent, head, body, route)
+        verified, credential = await self._authenticate(sent, head, body, trace)
         if _ACTS_AS in head.headers:
             return await self._run_as_owner(head, route, body, verified, credential, trace)
         return await self._run_signed(head, route, body, verified, credential, trace)
@@ -473,7 +473,7 @@ class S3Service:
             return await self._call_handler(handler, operation.name, request.head, trace.memory)
         except ClusterError as error:
             if access.must_conceal(error, request.target):
-                raise S3Error("AccessDenied") from None
+                raise access.denial(is_concealing=True) from None
             raise
 
     async def _call_handler(
@@ -542,7 +542,7 @@ class S3Service:
         return form.answer(stored)
 
     async def _authenticate(
-        self, sent: RequestHead, head: RequestHead, body: RequestBody, route: Route
+        self, sent: RequestHead, head: RequestHead, body: RequestBody, trace: RequestTrace
     ) -> tuple[Verified, Credential | None]:
         """Verifies the signature, and returns it with its credential, which is None for an unsigned request.
 
@@ -551,6 +551,7 @@ class S3Service:
         """
         settings = self._settings
         now = self._context.now()
+        route = trace.route
         lacks_hash = self._tolerates_missing_hash(sent)
         body_digest = EMPTY_SHA256 if lacks_hash else None
         signed = sigv2.parse_v2(head) or sigv4.parse(sent, body_digest=body_digest)
@@ -565,6 +566,7 @@ class S3Service:
             )
         credential = await self._credentials.find(signed.access_key, session_token_of(head))
         secret = None if credential is None else credential.secret
+        trace.note_claim(signed.access_key, is_known=credential is not None)
         if isinstance(signed, sigv2.SignedV2):
             if signed.presigned or head.method not in {"GET", "HEAD"}:
                 _require_version_4(head, self._not_in_version_2)
@@ -624,6 +626,15 @@ def _require_version_4(head: RequestHead, unsigned: frozenset[str]) -> None:
     for name, _ in head.parameters:
         if name in unsigned:
             raise S3Error("AccessDenied", f"{name} needs a request that is signed with Version 4.")
+
+
+def _note_error(trace: RequestTrace, error: S3Error) -> None:
+    """Notes the code of an error, and what an operator needs to know of a denial."""
+    trace.code = error.code
+    if error.status == 403:
+        trace.denial = error.reason or error.message
+    if isinstance(access_key := error.fields.get("AWSAccessKeyId"), str):
+        trace.note_claim(access_key, is_known=error.code == "SignatureDoesNotMatch")
 
 
 def _common_headers(request_id: str, now: float) -> list[tuple[bytes, bytes]]:

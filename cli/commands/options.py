@@ -5,6 +5,7 @@ __lazy_modules__ = ["cluster.state.locations"]
 
 import re
 from collections.abc import Callable, Mapping
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import IO, Any
@@ -61,6 +62,7 @@ TRUST = click.option(
     type=TEXT_FILE,
     help="A PEM file with the certificate authorities to trust, instead of those of the system.",
 )
+_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}([T ][0-9]{2}:.*)?")
 _TIME_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 
@@ -180,6 +182,16 @@ def parse_duration(text: str) -> int | None:
     """Converts a time such as 30m to seconds, or returns None if the text has another form."""
     match = re.fullmatch(r"([0-9]{1,9})([smhd])", text)
     return None if match is None else int(match[1]) * _TIME_UNITS[match[2]]
+
+
+def parse_local_date(text: str) -> int:
+    """Converts an ISO 8601 date, by default in the local time zone, to milliseconds since 1970. Raises ValueError."""
+    if not _DATE.fullmatch(text):
+        raise ValueError("give an age such as 2h, or a date such as '2026-03-01 14:30'")
+    when = datetime.fromisoformat(text)
+    if when.timestamp() != when.replace(fold=1).timestamp():
+        raise ValueError("the clocks were changed at this time, so add an offset such as +01:00")
+    return max(0, round(when.timestamp() * 1_000_000) // 1000)
 
 
 def parse_size_option(_context: click.Context, _option: click.Parameter, text: str | None) -> int:

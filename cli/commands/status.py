@@ -9,6 +9,7 @@ import click
 
 from cli import exits
 from cli.client import call_node
+from cli.commands.data.find import object_find
 from cli.commands.options import JSON, STATE
 from cli.output.console import show
 from cli.output.status import print_cluster_status, print_object
@@ -52,7 +53,10 @@ def _exit_status(status: ClusterStatus) -> int:
 
 @click.group("object")
 def object_group() -> None:
-    """Inspect objects."""
+    """Find and inspect objects."""
+
+
+object_group.add_command(object_find)
 
 
 @object_group.command("inspect")

@@ -2,10 +2,10 @@
 
 import sys
 
-from cli.output.console import paragraph, table
+from cli.output.console import table
 from cli.output.text import format_duration, format_size, format_time
 from cluster.admin.api import groups, iam, providers, roles, sessions
-from cluster.admin.api.buckets import AccountInfo, BucketInfo, BucketUsage, QuotaUsage
+from cluster.admin.api.buckets import AccountInfo, BucketInfo, QuotaUsage
 
 
 def print_accounts(rows: list[AccountInfo]) -> None:
@@ -28,47 +28,6 @@ def print_buckets(rows: list[BucketInfo]) -> None:
             for row in rows
         ],
     )
-
-
-def print_usage(rows: list[BucketUsage]) -> None:
-    """Prints the output of `bucket usage`, with a total if there are several buckets."""
-    header = ["bucket", "account", "objects", "versions", "delete markers", "uploads", "size"]
-    has_tiers = any(row.tiered_bytes for row in rows)
-    if has_tiers:
-        header.append("on tiers")
-    cells = [[row.bucket, row.account, *_sum_usage([row], has_tiers=has_tiers)] for row in rows]
-    if len(rows) > 1:
-        cells.append(["(all)", "", *_sum_usage(rows, has_tiers=has_tiers)])
-    table(header, cells)
-    _print_savings(rows)
-
-
-def _sum_usage(rows: list[BucketUsage], *, has_tiers: bool) -> list[str]:
-    """Returns the cells with the total usage of these buckets."""
-    cells = [
-        f"{sum(row.objects for row in rows):,}",
-        f"{sum(row.versions for row in rows):,}",
-        f"{sum(row.delete_markers for row in rows):,}",
-        f"{sum(row.uploads for row in rows):,}",
-        format_size(sum(row.bytes for row in rows)),
-    ]
-    if has_tiers:
-        cells.append(format_size(sum(row.tiered_bytes for row in rows)))
-    return cells
-
-
-def _print_savings(rows: list[BucketUsage]) -> None:
-    """Prints what deduplication saves. The buckets of an account share their data, so they share one line."""
-    sharing: dict[tuple[str, int, int], list[str]] = {}
-    for row in rows:
-        if row.account_shared_bytes is not None:
-            key = row.account, row.account_shared_bytes, row.account_saved_bytes or 0
-            sharing.setdefault(key, []).append(row.bucket if row.dedup else f"{row.bucket} (off)")
-    for (account, shared, saved), buckets in sharing.items():
-        paragraph(
-            f"deduplication in {', '.join(buckets)}: {format_size(shared)} of account {account} are stored in "
-            f"{format_size(shared - saved)}, which saves {format_size(saved)}"
-        )
 
 
 def print_users(rows: list[iam.UserInfo]) -> None:

@@ -13,6 +13,7 @@ from cluster.admin.api.status import (
     MoveInfo,
     ObjectPlacement,
     SetHealth,
+    SpaceForecast,
 )
 from cluster.layout.outbound import OUTBOUND_WORK
 
@@ -55,6 +56,7 @@ def print_cluster_status(status: ClusterStatus) -> None:
         )
     if status.uploads_waiting:
         paragraph(f"at capacity: {plural(status.uploads_waiting, 'upload')} in the queue")
+    paragraph(f"space: {_describe_forecast(status.forecast)}")
     _print_other_space(status)
     scrubs = [drive.scrub for drive in status.drives if drive.set is not None]
     paragraph(describe_scrub_age(status.scrub, scrubs))
@@ -77,6 +79,18 @@ def _print_availability(status: ClusterStatus) -> None:
         paragraph(f"zones: {describe_zone_tolerance(status.tolerates)}")
     health = status.sets[0]
     paragraph(f"drives up: {health.voting} of {health.drives}")
+
+
+def _describe_forecast(forecast: SpaceForecast | None) -> str:
+    if forecast is None:
+        return "no forecast, which needs all drives, and the measurement of an earlier day"
+    period = format_duration(forecast.measured_days * 86_400)
+    if forecast.days_until_full is None:
+        return f"the used space has not grown in the last {period}"
+    return (
+        f"the drives will be full in about {plural(round(forecast.days_until_full), 'day')}, at the rate of the last "
+        f"{period} ({format_size(forecast.bytes_per_day)} a day)"
+    )
 
 
 def _print_other_space(status: ClusterStatus) -> None:

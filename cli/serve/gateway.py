@@ -39,10 +39,11 @@ from cluster.node.gateways.messages import (
     StorageReply,
 )
 from cluster.node.gateways.shard_files import ShardFiles
+from cluster.node.preparation import find_state_directory
 from cluster.node.queries import EncodedQuery
 from cluster.node.settings import core_settings
 from cluster.objects.write_counts import WriteCounts
-from cluster.state.config import Config
+from cluster.state.config import Config, expand_drives
 from cluster.transport.base import PeerDownError, TransportError
 from cluster.transport.claims import CLAIMS, Claim
 from cluster.transport.peer_transport import PeerTransport, open_peer_transport
@@ -206,7 +207,9 @@ class _Gateway:
             writes=WriteCounts(state.node, self._shared.write_counters),
             files=self._files,
         )
-        self._recorder.answer_queries(self._core)
+        self._recorder.connect(
+            self._core, find_state_directory(config, expand_drives(config.drives))
+        )
         connect_queries(self._core, self._extensions.values())
 
     def _open_network(

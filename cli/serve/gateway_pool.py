@@ -145,7 +145,10 @@ class GatewayPool:
         shared: SharedState,
         supervisor: SupervisorClient,
         certificate: Certificate | None,
+        before_exit: Callable[[], Awaitable[None]],
     ) -> None:
+        """`before_exit` is called before a gateway that is no longer needed is told to exit."""
+        self._before_exit = before_exit
         self._certificate = certificate
         self._service = service
         self._node = service.node
@@ -319,7 +322,8 @@ class GatewayPool:
         gateway.reported_at = now
         if self.demand.is_high or not report.is_dispensable:
             gateway.needed_at = now
-        elif now - gateway.needed_at >= _LINGER_SECONDS:
+        elif now - gateway.needed_at >= _LINGER_SECONDS and not gateway.is_dismissed:
+            await self._before_exit()
             gateway.is_dismissed = True
         self._note_accepting(gateway)
         return report.view

@@ -22,6 +22,7 @@ from cluster.base.line_writer import LineWriter
 from cluster.base.supervision import TaskFailed
 from cluster.state.config import Config
 from s3.answered import Answered
+from s3.objects.deletions import KeyDeleted
 from s3.protocol.router import HEALTH
 from s3.service import Failure
 
@@ -193,6 +194,8 @@ class Log:
                 self._write("AdminChange", facts)
             else:
                 self._write("AdminRead", facts)
+        elif isinstance(event, KeyDeleted):
+            return  # ObjectsExpired and AdminChange sum these up
         elif isinstance(event, Failure):
             trace = "".join(traceback.format_exception(event.error))
             self.line("bug", request_id=event.request_id, trace=trace)

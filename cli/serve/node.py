@@ -239,7 +239,8 @@ class _Running:
                 trio.open_nursery() as background,
             ):
                 self._connect_import(node)
-                self._recorder.answer_queries(node.core)
+                self._recorder.connect(node.core, self._state)
+                background.start_soon(self._recorder.begin_history, self._state)
                 connect_queries(node.core, extensions)
                 background.start_soon(
                     keep_all_running, self._list_services(node, config), self._emit
@@ -455,6 +456,7 @@ class _Running:
             self._shared,
             self._supervisor,
             self._certificate,
+            functools.partial(self._recorder.take_from_gateways, service.node.core),
         )
 
     async def _create_entry(

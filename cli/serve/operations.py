@@ -11,6 +11,7 @@ from cluster.admin.service import (
 )
 from cluster.admin.table import built_in_operations
 from cluster.base.errors import ConfigError
+from ext.audit.history_operation import GET_HISTORY
 from ext.audit.operations import FEED_OPERATIONS
 from ext.backup.operations import BACKUP_OPERATIONS
 from ext.bucket_settings import LIST_BUCKET_SETTINGS
@@ -19,6 +20,7 @@ from ext.identity.oidc.operations import PROVIDER_OPERATIONS
 from ext.identity.roles.operations import ROLE_OPERATIONS
 from ext.identity.session_operations import TokenHandlers, self_service_operations
 from ext.rewind.operations import rewind_operations
+from ext.search.operations import search_operations
 from ext.sharing import S3Port, no_s3_port, sharing_operations
 from ext.site import admin_actions, outage_actions
 from s3.authorization.admin_actions import ASSUME_ACTIONS
@@ -57,9 +59,11 @@ def node_operations(
                 CREATE_JOIN_TOKEN,
                 *sharing_operations(find_port, s3_actions),
                 *rewind_operations(lambda: find_port().s3),
+                *search_operations(lambda: find_port().s3),
                 LIST_BUCKET_SETTINGS,
                 *BACKUP_OPERATIONS,
                 *FEED_OPERATIONS,
+                GET_HISTORY,
                 *FAULT_OPERATIONS,
                 *extra,
             ]

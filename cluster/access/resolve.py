@@ -41,6 +41,8 @@ from cluster.base.errors import UnavailableError
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id, role_principal
 from cluster.state.secrets import KeyPair, identify_sealed
 
+_KINDS = {User: "user", UserGroup: "group", Role: "role"}
+
 
 @attrs.frozen(kw_only=True, cache_hash=True)
 class Holder:
@@ -53,9 +55,11 @@ class Holder:
     account_id: str = DEFAULT_ACCOUNT
     secret: str = attrs.field(default="", repr=False)  # of the access key; a session has its own
     documents: tuple[str, ...] = ()  # the documents of the stored and inline policies
+    names: tuple[str, ...] = ()  # one description for each of them, such as "policy NAME"
     built_in: tuple[str, ...] = ()  # the names of the built-in policies
     # The documents of disabled or former groups, of which only a Deny applies.
     denying: tuple[str, ...] = ()
+    denying_names: tuple[str, ...] = ()
     lacks_policy: bool = False  # a policy or a group is missing, and may have contained a Deny
     key_policy: str = ""  # the document that narrows the access key
     expires_ms: int | None = None  # of the access key
@@ -252,7 +256,10 @@ class _Resolver:
         if disabled or denying_policies:
             suspended = self._with_policies_of(holder, disabled, denying_policies)
             holder = attrs.evolve(
-                holder, denying=suspended.documents, lacks_policy=suspended.lacks_policy
+                holder,
+                denying=suspended.documents,
+                denying_names=suspended.names,
+                lacks_policy=suspended.lacks_policy,
             )
         enabled = (group for group in groups if not group.disabled)
         return self._with_policies_of(holder, [user, *enabled], ldap_policies)
@@ -302,18 +309,25 @@ class _Resolver:
         """Returns the holder with the attached and inline policies of these records, and those named in `more`."""
         names = [name for record in records for name in record.policies]
         holder = self._with_policies(holder, [*names, *more])
-        inline = [document for record in records for _, document in record.inline_policies]
-        return attrs.evolve(holder, documents=(*holder.documents, *inline))
+        inline = {
+            f"inline policy {name} of {_KINDS[type(record)]} {record.name}": document
+            for record in records
+            for name, document in record.inline_policies
+        }
+        documents = (*holder.documents, *inline.values())
+        return attrs.evolve(holder, documents=documents, names=(*holder.names, *inline))
 
     def _with_policies(self, holder: Holder, policies: Iterable[str]) -> Holder:
         """Returns the holder with the policies of these names, or with `lacks_policy` set if one does not exist."""
         names = sorted(set(policies))
-        stored = [self._find(policy_name(name)) for name in names if name not in BUILT_IN_POLICIES]
+        stored_names = [name for name in names if name not in BUILT_IN_POLICIES]
+        stored = [self._find(policy_name(name)) for name in stored_names]
         documents = tuple(policy.document for policy in stored if isinstance(policy, Policy))
         if len(documents) < len(stored):
             return attrs.evolve(holder, lacks_policy=True)
         built_in = tuple(name for name in names if name in BUILT_IN_POLICIES)
-        return attrs.evolve(holder, documents=documents, built_in=built_in)
+        described = tuple(f"policy {name}" for name in stored_names)
+        return attrs.evolve(holder, documents=documents, names=described, built_in=built_in)
 
 
 def _root_holder(root: KeyPair) -> Holder:

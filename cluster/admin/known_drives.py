@@ -198,6 +198,8 @@ def _describe_scrub(status: DriveStatus) -> ScrubProgress:
         corruptions=scrub.corruptions,
         needed_seconds=scrub.needed_seconds or None,
         is_window_too_short=scrub.is_window_too_short,
+        verified_bytes=scrub.verified_bytes,
+        verified_shards=scrub.verified_shards,
     )
 
 

@@ -58,6 +58,7 @@ class AdminCall(msgspec.Struct, frozen=True, kw_only=True):
     request: str = "{}"  # JSON, without secrets
     status: int
     seconds: float = 0.0
+    audience: str = "public"  # that of the operation, if it was executed; see AdminRequest
 
 
 @attrs.frozen
@@ -307,6 +308,7 @@ def supervise_operation(
                 request=_describe_request(request, is_accepted=status == 200),
                 status=status,
                 seconds=trio.current_time() - began,
+                audience=request.audience,
             )
         )
 

@@ -12,6 +12,7 @@ from cluster.admin.handlers.layout import LAYOUT_OPERATIONS
 from cluster.admin.handlers.nodes import NODE_OPERATIONS
 from cluster.admin.handlers.recovery import RECOVERY_OPERATIONS
 from cluster.admin.handlers.rotation import ROTATION_OPERATIONS
+from cluster.admin.handlers.scrub_verdict import VERDICT_OPERATIONS
 from cluster.admin.handlers.status import STATUS_OPERATIONS
 from cluster.admin.handlers.upgrades import UPGRADE_OPERATIONS
 from cluster.admin.handlers.vitals import VitalsHandler
@@ -27,6 +28,7 @@ def built_in_operations(policies: PolicyHandlers) -> OperationTable:
             *NODE_OPERATIONS,
             *LAYOUT_OPERATIONS,
             *HEALING_OPERATIONS,
+            *VERDICT_OPERATIONS,
             *RECOVERY_OPERATIONS,
             *BUCKET_OPERATIONS,
             *IAM_OPERATIONS,

@@ -17,6 +17,7 @@ import attrs
 import trio
 
 from cluster.base.errors import OverloadedError
+from cluster.base.request_waits import note_wait
 from cluster.base.requesters import Requester, current_requester
 
 # A request that has not begun by then is refused, before its client gives up. The AWS SDKs wait for 60 seconds.
@@ -123,12 +124,15 @@ class FairBudget:
         if seconds < math.inf and self.count_waiting(requester) > MAX_WAITING_KEYS:
             self._withdraw(claim)
             raise OverloadedError(f"{MAX_WAITING_KEYS} requests of this client are waiting")
+        begun = trio.current_time()
         try:
             with trio.move_on_after(seconds):
                 await claim.granted.wait()
         except BaseException:
             self._withdraw(claim)
             raise
+        finally:
+            note_wait("admission", trio.current_time() - begun)
         if not claim.granted.is_set():
             self._withdraw(claim)
             raise OverloadedError("the request could not begin, because the node is too busy")

@@ -109,6 +109,8 @@ class ScrubStatus(msgspec.Struct, frozen=True, array_like=True):
     corruptions: int  # corrupt or missing shards, rows, pages and files found
     needed_seconds: int = 0  # the estimated working time of a whole scrub; 0 if unknown
     is_window_too_short: bool = False
+    verified_bytes: int | None = None  # in this scrub
+    verified_shards: int | None = None  # likewise; None if it was resumed after a restart
 
 
 SAMPLED_HINTS = 1024  # for one status

@@ -80,16 +80,18 @@ class Healing:
         throttle: Throttle,
         count_outages: Callable[[], int] = lambda: 0,
         may_sleep: Callable[[], bool] = lambda: False,
+        on_repair: Callable[[RowKey], None] = lambda _: None,
     ) -> None:
         """Creates the scheduler.
 
         `count_outages` returns the number of known outages of this node and its peers, and `may_sleep` whether the
-        scrub window is closed.
+        scrub window is closed. `on_repair` is called with each corrupt row that has been replaced.
         """
         self._agreement = agreement
         self._registers = registers
         self._is_routable = is_routable
         self._may_sleep = may_sleep
+        self._on_repair = on_repair
         self._own = own
         self._emit = emit
         self._settings = settings
@@ -226,7 +228,7 @@ class Healing:
             # Its own hints can name it, if they are from before it got its position or its place in the system set.
             holders = [*self._choose_peers(copier, drive, cursors), drive]
             hints = await deliver_hints(copier, drive, holders, cursors)
-            rows = await fill_missing_rows(copier, drive)
+            rows = await fill_missing_rows(copier, drive, self._on_repair)
             has_many_hints = 2 * hints.dropped > self._settings.rows  # more than half a page
             has_more |= rows.brought > 0 or has_many_hints
             has_left |= not hints.found_none

@@ -15,6 +15,7 @@ from functools import partial
 
 import trio
 
+from cluster.base.request_waits import note_wait
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.layout.position_set import PositionSet
 from cluster.register.messages import Reply, Request, Withdraw
@@ -41,6 +42,7 @@ class Round:
         "_drives",
         "_is_late",
         "_is_worth_waiting",
+        "_last",
         "_on_reply",
         "_task",
         "_timer",
@@ -62,6 +64,7 @@ class Round:
         self._unanswered: dict[int, Withdraw | None] = {}
         self._is_worth_waiting: Callable[[], bool] | None = None
         self._begun = 0.0
+        self._last: int | None = None  # the drive whose reply has ended the wait
         self.deadline = 0.0
         self.hedge_at = 0.0
         self.on_hedge: Callable[[], None] | None = None
@@ -81,6 +84,7 @@ class Round:
             return
         self._unanswered.pop(index, None)
         if self._on_reply(index, reply) and not self._done:
+            self._last = index
             self.finish()
 
     def finish(self) -> None:
@@ -166,13 +170,22 @@ class Round:
 
         try:
             await trio.lowlevel.wait_task_rescheduled(abort)
+            self._note_wait()
         except trio.Cancelled:
+            self._note_wait()
             self.close()
             raise
         finally:
             self._is_worth_waiting = None
             self._timer.discard(self)
         return not self._is_late
+
+    def _note_wait(self) -> None:
+        """Charges the wait to the drive that has ended it, or else to one that has not replied."""
+        index = next(iter(self._unanswered), None) if self._last is None else self._last
+        self._last = None
+        if index is not None:
+            note_wait(self._drives[index].drive_id, trio.current_time() - self._begun)
 
     async def wait_for_rest(self, indexes: Sequence[int], seconds: float) -> list[int]:
         """Gives these drives `seconds` to reply after the round has got enough replies. Returns those that have not."""

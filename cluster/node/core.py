@@ -29,6 +29,7 @@ from cluster.healing.rebalance.rebalancer import Rebalancer
 from cluster.healing.rebalance.system_spreading import SystemSetSpreader
 from cluster.healing.recoding.recoder import Recoder
 from cluster.healing.repair.completion import Completion
+from cluster.healing.repair.recent import RecentRepairs
 from cluster.healing.repair.shards import ShardRepair
 from cluster.healing.scheduler import Healing
 from cluster.layout.document import Layout
@@ -156,6 +157,7 @@ class Core(Coordinator):
             settings=settings,
             throttle=switch.throttle(),
         )
+        self.recent_repairs = RecentRepairs(self.runtime.wall_ms)
         self.healing = Healing(
             self.me,
             self.agreement,
@@ -168,8 +170,9 @@ class Core(Coordinator):
             switch.throttle(),
             count_outages=self._count_outages,
             may_sleep=lambda: switch.closed_seconds(self.runtime.wall_ms()) > 0,
+            on_repair=self.recent_repairs.add,
         )
-        self.repair = ShardRepair(self.store.context, settings, switch)
+        self.repair = ShardRepair(self.store.context, settings, switch, self.recent_repairs.add)
         self._completion = Completion(
             self.agreement,
             self.store.context,

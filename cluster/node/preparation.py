@@ -33,7 +33,7 @@ from cluster.engine.local.format import (
     FoundDirectory,
 )
 from cluster.state.config import Config, expand_drives
-from cluster.state.directory import DEFAULT_STATE, FORK_FILE, NodeRecord, StateDirectory
+from cluster.state.directory import DEFAULT_STATE, FORK_FILE, HISTORY, NodeRecord, StateDirectory
 from cluster.state.durable_files import (
     UNSUPPORTED_ADVICE,
     create_directory,
@@ -98,7 +98,7 @@ def open_state_directory(path: Path) -> StateDirectory:
             f"`storectl cluster fork` has not finished with {path}: run it again, with the same options"
         )
     # A directory with subdirectories may be shared with other users, so its permissions are left alone.
-    if not any(entry.is_dir() and entry.name != MIRROR for entry in entries):
+    if not any(entry.is_dir() and entry.name not in {MIRROR, HISTORY} for entry in entries):
         make_private(path)
     return StateDirectory(path)
 

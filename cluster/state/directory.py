@@ -55,6 +55,7 @@ LAST_BACKUP_FILE = "last-backup"  # a fingerprint of the master key that was las
 MARKS_FILE = "drive-faults.json"  # why drives have left service, and their errors
 STANDING_FILE = "standing"  # see cluster.standing; each drive and the spare record have one, too
 FORK_FILE = "fork.json"  # exists until `storectl cluster fork` has finished
+HISTORY = "history"  # a directory; see ext.audit.history
 SOCKET = "admin.sock"
 ENDPOINT_FILE = "endpoint.json"  # the address for clients; exists while the node runs
 # The files of a node that has peers; see cluster.node.join.

@@ -50,6 +50,7 @@ _OWN_ENTRIES = (
     "past-roots",
     "cluster-secrets",
     "minio-variables.json",
+    "history",
     "written-by-root",
     "former",
     "former-[0-9]*",

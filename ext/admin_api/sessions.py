@@ -3,6 +3,7 @@
 import math
 
 import trio
+from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
@@ -11,7 +12,7 @@ from cluster.admin.api.base import API_PREFIX, AdminCaller, AdminError
 from cluster.admin.api.callers import CallerInfo, EndSession, GetCaller, StartSession
 from cluster.admin.api.sessions import ChangeOwnPassword
 from cluster.admin.encoding import decode_http_request
-from cluster.admin.service import AdminService, supervise_operation
+from cluster.admin.service import AdminCall, AdminService, supervise_operation
 from ext.admin_api.application import head_of, json_response, read_limited_body
 from ext.admin_api.audit import audit_of
 from ext.admin_api.authentication import WebAuthenticator
@@ -69,7 +70,14 @@ class SessionRoutes:
             error = {"error": f"too many attempts have failed: try again in {seconds} seconds"}
             return json_response(error, 429, {"retry-after": str(seconds)})
         audit.is_published = True
-        with supervise_operation(form, stranger, self._service.emit):
+
+        def publish(event: object) -> None:
+            """Names the caller as far as the sign-in has established it."""
+            if isinstance(event, AdminCall):
+                event = replace(event, caller=audit.caller)
+            self._service.emit(event)
+
+        with supervise_operation(form, stranger, publish):
             try:
                 credential = await self._verify_key_pair(form)
             except Exception:  # the secret was not checked
@@ -91,6 +99,7 @@ class SessionRoutes:
             caller = await self._authenticator.verify_bearer(
                 request, credential.bearer, without_quorum=True
             )
+            audit.caller = caller.admin
         response = json_response(self._describe(caller))
         self._authenticator.cookie.write(response, request, credential.bearer)
         return response

@@ -93,6 +93,8 @@ def merge_shares(answers: Iterable[Iterable[ActiveShare]]) -> list[ActiveShare]:
 def _name_client(record: RequestRecord) -> str:
     if record.user:
         return record.user
+    if record.claimed_key:
+        return f"refused key {record.claimed_key}"
     return f"root of {record.account}" if record.account else "anonymous"
 
 

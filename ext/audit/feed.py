@@ -4,16 +4,18 @@ Records stay in the process that made them until someone asks. A position in the
 which all processes of a node share, so one number describes what a reader has seen of a whole node.
 """
 
-import math
+import heapq
 from collections import deque
-from collections.abc import Iterable
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping
+from operator import itemgetter
+from typing import Literal, NamedTuple
 
 import msgspec
 
 from cluster.admin.api.feed import (
     LOG_LEVELS,
     AdminRecord,
+    DeletionRecord,
     FeedKind,
     FeedRecord,
     GetFeed,
@@ -24,9 +26,19 @@ from cluster.node.queries import ProcessQuery
 
 WATCH_MS = 15_000  # how long after a poll the frequent kinds of records are still kept
 _DEFAULT_KINDS: tuple[FeedKind, ...] = ("request", "admin", "log")
-_ALWAYS_KEPT: dict[FeedKind, int] = {"admin": 1000, "log": 1000}
-_KEPT_WHILE_WATCHED: dict[FeedKind, int] = {"request": 10_000, "admin-read": 1000}
+_KEPT_WHILE_WATCHED = {"request": 10_000, "admin-read": 1000}
+_ALWAYS_KEPT = 1000  # records in each of the other rings
 _MAX_BYTES = 2 << 20  # of the records in one answer
+
+Ring = FeedKind | Literal["admin-refusal", "denied", "server-error", "client-error", "slow"]
+REQUEST_RINGS: tuple[Ring, ...] = ("denied", "server-error", "client-error", "slow")
+_RINGS_OF: Mapping[FeedKind, tuple[Ring, ...]] = {
+    "request": ("request", *REQUEST_RINGS),
+    "admin": ("admin", "admin-refusal"),
+    "admin-read": ("admin-read",),
+    "log": ("log",),
+}
+type _Entry = tuple[int, FeedRecord]  # with the time of the steady clock at which it was made
 
 
 class FoundRecords(msgspec.Struct, frozen=True):
@@ -44,50 +56,74 @@ class FindRecords(ProcessQuery[FoundRecords], frozen=True):
     until_ms: int
 
 
+class TakeRecords(ProcessQuery[list[_Entry]], frozen=True):
+    """Asks a gateway to give up the records of a ring. It answers with the newest, up to 2 MiB."""
+
+    ring: Ring
+
+
 class RecentRecords:
-    """A ring buffer for each kind of record. `add` may be called from any thread."""
+    """Ring buffers of records, none of which can push out those of another. `add` may be called from any thread."""
 
     def __init__(self) -> None:
         self._rings = {
-            kind: deque[tuple[int, FeedRecord]](maxlen=length)
-            for kind, length in (_ALWAYS_KEPT | _KEPT_WHILE_WATCHED).items()
+            ring: deque[_Entry](maxlen=_KEPT_WHILE_WATCHED.get(ring, _ALWAYS_KEPT))
+            for rings in _RINGS_OF.values()
+            for ring in rings
         }
-        self._watched_until: dict[FeedKind, float] = dict.fromkeys(_ALWAYS_KEPT, math.inf)
+        self._watched_until: dict[Ring, int] = {}
 
-    def is_wanted(self, kind: FeedKind, now_ms: int) -> bool:
-        """Returns whether records of this kind are kept now. When a watch ends, its records are freed."""
-        until = self._watched_until.get(kind)
-        if until is not None and until < now_ms:
-            del self._watched_until[kind]
-            self._rings[kind].clear()
-        return kind in self._watched_until
+    def is_wanted(self, ring: Ring, now_ms: int) -> bool:
+        """Returns whether a ring keeps records now. When a watch ends, its records are freed."""
+        until = self._watched_until.get(ring)
+        if until is None:
+            return ring not in _KEPT_WHILE_WATCHED
+        if until < now_ms:
+            del self._watched_until[ring]
+            self._rings[ring].clear()
+        return until >= now_ms
 
-    def add(self, kind: FeedKind, record: FeedRecord, now_ms: int) -> None:
-        """Keeps a record in place of the oldest of its kind, if the kind is wanted."""
-        if self.is_wanted(kind, now_ms):
-            self._rings[kind].append((now_ms, record))
+    def add(self, ring: Ring, record: FeedRecord, now_ms: int) -> None:
+        """Keeps a record in place of the oldest of a ring, if the ring is wanted."""
+        if self.is_wanted(ring, now_ms):
+            self._rings[ring].append((now_ms, record))
+
+    def take(self, query: TakeRecords) -> list[_Entry]:
+        """See TakeRecords."""
+        entries = list(self._rings[query.ring])
+        self._rings[query.ring].clear()
+        return entries[_find_first([record for _, record in entries], len(entries)) :]
+
+    def merge(self, ring: Ring, entries: Iterable[_Entry]) -> None:
+        """Adds the result of `take` in another process."""
+        merged = heapq.merge(self._rings[ring], entries, key=itemgetter(0))
+        self._rings[ring] = deque(merged, maxlen=_ALWAYS_KEPT)
 
     def find(self, query: FindRecords) -> FoundRecords:
         """Answers a poll, and keeps the kinds that it asks for during the next WATCH_MS."""
-        records = list[FeedRecord]()
+        records: dict[int, FeedRecord] = {}  # by their identities, since one can be in two rings
         overflows = 0
         for kind in set(query.request.kinds or _DEFAULT_KINDS):
             if kind in _KEPT_WHILE_WATCHED:
                 self.is_wanted(kind, query.until_ms)  # frees the records of a watch that has ended
                 self._watched_until[kind] = query.until_ms + WATCH_MS
-            ring = self._rings[kind].copy()  # another thread may be logging
-            if len(ring) == ring.maxlen:
-                oldest_ms, _ = ring[0]
-                if 0 < query.after_ms < oldest_ms:
+            for ring in _RINGS_OF[kind]:
+                entries = self._rings[ring].copy()  # another thread may be logging
+                is_full = len(entries) == entries.maxlen and ring not in REQUEST_RINGS
+                if is_full and 0 < query.after_ms < entries[0][0]:
                     overflows += 1
-            newest_first = []
-            for made_ms, record in reversed(ring):
-                if made_ms <= query.after_ms:
-                    break
-                if made_ms <= query.until_ms and is_match(record, query.request):
-                    newest_first.append(record)
-            records += reversed(newest_first)
-        return keep_newest([FoundRecords(records, overflows)], query.request.limit)
+                records |= {id(record): record for record in _select(entries, query)}
+        return keep_newest([FoundRecords(list(records.values()), overflows)], query.request.limit)
+
+
+def _select(entries: deque[_Entry], query: FindRecords) -> list[FeedRecord]:
+    newest_first = []
+    for made_ms, record in reversed(entries):
+        if made_ms <= query.after_ms:
+            break
+        if made_ms <= query.until_ms and is_match(record, query.request):
+            newest_first.append(record)
+    return newest_first[::-1]
 
 
 def keep_newest(answers: Iterable[FoundRecords], limit: int) -> FoundRecords:
@@ -98,15 +134,21 @@ def keep_newest(answers: Iterable[FoundRecords], limit: int) -> FoundRecords:
         records += answer.records
         skipped += answer.skipped
     records.sort(key=lambda record: record.time)
+    first = _find_first(records, limit)
+    return FoundRecords(records[first:], skipped + first)
+
+
+def _find_first(records: list[FeedRecord], limit: int) -> int:
+    """Returns the index from which the records are at most `limit`, and fit into an answer."""
     first = len(records)
     size = 0
     while first > max(0, len(records) - limit) and size < _MAX_BYTES:
         first -= 1
         size += len(msgspec.json.encode(records[first]))
-    return FoundRecords(records[first:], skipped + first)
+    return first
 
 
-def is_match(record: FeedRecord, wanted: GetFeed) -> bool:
+def is_match(record: FeedRecord | DeletionRecord, wanted: GetFeed) -> bool:
     """Returns whether a record passes all filters of a request, except for those of the kind and the node."""
     if isinstance(record, LogRecord):
         is_severe_enough = LOG_LEVELS.index(record.level) >= LOG_LEVELS.index(wanted.level)
@@ -136,16 +178,24 @@ class _Facts(NamedTuple):
     seconds: float = 0
 
 
-def _describe(record: FeedRecord) -> _Facts:
+def _describe(record: FeedRecord | DeletionRecord) -> _Facts:
     match record:
         case RequestRecord():
             return _Facts(
                 operation=record.operation,
-                is_error=record.status >= 400 or not record.is_complete,
-                callers=(record.user, record.account, record.access_key, record.remote),
+                is_error=record.status >= 400 or not record.is_complete or bool(record.reason),
+                callers=(*_list_callers(record), record.claimed_key),
                 bucket=record.bucket,
                 key=record.key or "",
                 seconds=record.seconds,
+            )
+        case DeletionRecord():
+            return _Facts(
+                operation=record.operation,
+                is_error=False,
+                callers=_list_callers(record),
+                bucket=record.bucket,
+                key=record.key,
             )
         case AdminRecord():
             name = record.caller.partition(":")[2].removeprefix("user/")
@@ -153,6 +203,7 @@ def _describe(record: FeedRecord) -> _Facts:
                 operation=record.action.removeprefix("admin:"),
                 is_error=record.status >= 400,
                 callers=(record.caller, name, record.access_key, record.remote),
+                bucket=_find_bucket(record),
                 seconds=record.seconds,
             )
         case LogRecord():
@@ -163,8 +214,23 @@ def _describe(record: FeedRecord) -> _Facts:
             )
 
 
-def _text_of(record: FeedRecord) -> str:
+def _list_callers(record: RequestRecord | DeletionRecord) -> tuple[str | None, ...]:
+    return record.user, record.account, record.access_key, record.remote
+
+
+class _AboutBucket(msgspec.Struct):
+    bucket: str | None = None
+
+
+def _find_bucket(record: AdminRecord) -> str | None:
+    try:
+        return msgspec.json.decode(record.request, type=_AboutBucket).bucket
+    except msgspec.DecodeError:  # the request was cut off
+        return None
+
+
+def _text_of(record: FeedRecord | DeletionRecord) -> str:
     values = msgspec.structs.astuple(record)
     if isinstance(record, LogRecord):
         values = record.node_name, record.event, *record.fields.values()
-    return "\n".join(str(value) for value in values if value is not None)
+    return "\n".join(str(value) for value in values if value not in (None, ()))

@@ -10,7 +10,7 @@ from datetime import datetime
 
 import msgspec
 
-from cluster.admin.api.feed import AdminRecord, RequestRecord
+from cluster.admin.api.feed import AdminRecord, DeletionRecord, LostRecord, RequestRecord
 from cluster.base.meters import CounterMeter
 from cluster.base.printable_json import printable_json
 from cluster.base.supervision import Emit
@@ -27,23 +27,12 @@ _BATCH_BYTES = 512 << 10
 _LINGER_SECONDS = 0.1  # to let a batch grow, because each one takes the GIL from the event loop
 _FIRST_RETRY_SECONDS = 0.25
 _LAST_RETRY_SECONDS = 10.0
-_CLOSE_SECONDS = 2.0
-_OF_A_DELETION = (
-    "time",
-    "node_name",
-    "request_id",
-    "remote",
-    "account",
-    "user",
-    "access_key",
-    "bucket",
-)
 
 
 class AuditTargetFails(msgspec.Struct, frozen=True):
     """Event: a target of the audit log does not accept records. They are buffered, and delivery is retried."""
 
-    target: str  # "file" or "webhook"
+    target: str  # "file", "webhook" or "history"
     reason: str
 
 
@@ -225,20 +214,12 @@ class AuditLog:
             queue.stop()
         self.is_on = bool(self._queues)
 
-    def put(self, record: RequestRecord | AdminRecord) -> None:
+    def put(self, record: RequestRecord | DeletionRecord | AdminRecord) -> None:
         """Queues a record for each target."""
         if self.is_on:
-            self._put_line(record)
-
-    def put_deletion(self, request: RequestRecord, key: str, version_id: str | None) -> None:
-        """Queues a record for one of the keys that a DeleteObjects has deleted."""
-        fields = {name: getattr(request, name) for name in _OF_A_DELETION}
-        self._put_line({"kind": "deletion", **fields, "key": key, "version_id": version_id})
-
-    def _put_line(self, record: object) -> None:
-        line = printable_json(record).encode() + b"\n"
-        for queue in self._queues.values():
-            queue.put(line)
+            line = encode_line(record)
+            for queue in self._queues.values():
+                queue.put(line)
 
     @property
     def is_settled(self) -> bool:
@@ -253,17 +234,24 @@ class AuditLog:
             if queue.problem
         ]
 
-    def close(self) -> None:
-        """Delivers what is waiting, for up to two seconds in all."""
+    def stop(self) -> list[AuditQueue]:
+        """Makes the threads end when they have delivered everything, and returns their queues."""
         for queue in self._queues.values():
             queue.stop()
-        for queue in self._queues.values():
-            queue.join(_CLOSE_SECONDS / len(self._queues))
+        return list(self._queues.values())
 
     def _loss_line(self, records: int) -> bytes:
-        time = self._now()
-        fields = {"kind": "lost", "time": time, "node_name": self._node_name, "records": records}
-        return msgspec.json.encode(fields) + b"\n"
+        return loss_line(self._now(), self._node_name, records)
+
+
+def encode_line(record: object) -> bytes:
+    """Returns the line for a record."""
+    return printable_json(record).encode() + b"\n"
+
+
+def loss_line(time: datetime, node_name: str, records: int) -> bytes:
+    """Returns the line that tells a target how many records it has missed."""
+    return encode_line(LostRecord(time=time, node_name=node_name, records=records))
 
 
 def _first_batch(lines: list[bytes]) -> list[bytes]:

@@ -103,7 +103,8 @@ class Authenticator:
                 raise
             documents = (allow_everywhere(*session.outage_actions),)
             name = f"session:{session.session_id}"
-            holder = Holder(user=name, origin=session.origin, documents=documents)
+            names = ("the session's permissions during an outage",)
+            holder = Holder(user=name, origin=session.origin, documents=documents, names=names)
         return self._credential(access_key, holder, session, token)
 
     def find_bearer_without_quorum(self, bearer: str) -> NodeCredential | None:

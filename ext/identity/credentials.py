@@ -128,6 +128,6 @@ def _grants(holder: Holder) -> Grants:
         return EVERYTHING
     if holder.lacks_policy:
         return DENIED
-    return grants_of(
-        (*holder.documents, *(BUILT_IN[name] for name in holder.built_in)), holder.denying
-    )
+    documents = (*holder.documents, *map(BUILT_IN.__getitem__, holder.built_in))
+    names = (*holder.names, *holder.built_in, *holder.denying_names)
+    return grants_of(documents, holder.denying, names)

@@ -42,6 +42,11 @@ _OF_BUCKET: Measures[Counts] = {
         "bucket",
     ): lambda counts: counts.bytes,
     GaugeMeter(
+        "bucket_counted_bytes",
+        "The bytes of a bucket that count towards quotas. Under a quota, they include open uploads.",
+        "bucket",
+    ): lambda counts: counts.quota_bytes,
+    GaugeMeter(
         "bucket_tiered_bytes",
         "The size of the versions of a bucket whose data has moved to a tier.",
         "bucket",

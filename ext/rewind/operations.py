@@ -15,12 +15,9 @@ from cluster.base.fair_budget import fixed_budget, holding
 from cluster.base.requesters import on_behalf_of
 from cluster.base.supervision import Background
 from cluster.node.core import Core
+from ext.admitted_listing import admit_listing
 from ext.rewind.pages import Rewinder, open_rewinder
-from s3.authorization.admin_actions import may_administer
-from s3.delegation import ACT_AS_ACCOUNT, BUCKET_OWNER, DelegatedS3, S3Call, S3Caller, local_caller
-from s3.errors import S3Error
-from s3.protocol.messages import UNKNOWN_CLIENT
-from s3.request import Credential, Identity
+from s3.delegation import DelegatedS3
 from s3.service import requester_of
 
 _MAX_PAGES = 8  # at a time, since each keeps a listing in memory
@@ -39,13 +36,7 @@ def rewind_operations(find_s3: Callable[[], DelegatedS3]) -> list[AdminOperation
         context: AdminContext, bucket: str, prefix: str, to_ms: int
     ) -> AsyncIterator[Rewinder]:
         s3 = find_s3()
-        query = (("versions", ""), ("prefix", prefix), ("max-keys", "1"))
-        listing = S3Call("GET", bucket, query=query, account=BUCKET_OWNER)
-        try:
-            request = await s3.admit(listing, _s3_caller(context))
-        except S3Error as error:
-            message = f"the versions of bucket {bucket} cannot be listed: {error.message}"
-            raise AdminError(error.status, message) from None
+        request = await admit_listing(s3, context, bucket, prefix, "versions")
         date_of_hybrid = _calibrate_dates(context.node.core)
         with on_behalf_of(requester_of(request.identity, request.head, request.route)):
             async with holding(slots, seconds=_WAIT_SECONDS):
@@ -133,29 +124,3 @@ def _calibrate_dates(core: Core) -> Callable[[int], int]:
     # The history ignores leaps of up to MAX_SKEW_MS, such as that of a restart.
     error_ms = history.latest_date_ms(core.clock.tick().hlc) - core.runtime.wall_ms()
     return lambda hybrid_ms: history.latest_date_ms(hybrid_ms) - error_ms
-
-
-def _s3_caller(context: AdminContext) -> S3Caller:
-    caller = context.caller
-    credential = context.credential
-    if caller.kind == "local":
-        return local_caller(caller.name)
-    assert isinstance(credential, Credential)
-
-    async def identify() -> Identity:
-        return credential.identity
-
-    may_act_as_account = may_administer(
-        credential.identity,
-        ACT_AS_ACCOUNT,
-        remote=UNKNOWN_CLIENT if caller.is_relayed else caller.remote,
-        is_secure=caller.is_secure,
-        now=context.node.core.runtime.wall_ms() / 1000,
-    )
-    return S3Caller(
-        identify=identify,
-        may_act_as_account=may_act_as_account,
-        remote=caller.remote,
-        is_secure=caller.is_secure,
-        is_relayed=caller.is_relayed,
-    )

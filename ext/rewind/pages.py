@@ -30,6 +30,7 @@ from s3.buckets.history import find_horizons
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
 from s3.objects.causes import CauseName, caused_by
+from s3.objects.deletions import KeyDeleted
 from s3.objects.metadata import size_of
 from s3.request import Context, S3Request
 from s3.shares import wait_for_turn
@@ -206,9 +207,26 @@ class Rewinder:
         if wanted is None:
             cause = caused_by(CauseName.DELETE, self.request)
             await self.context.objects.delete(bucket, timeline.key, expect, cause=cause)
+            self._report_deletion(timeline.key)
         else:
             cause = caused_by(CauseName.COPY, self.request)
             await Restoration(self.context, bucket, timeline.key, wanted, expect, cause).store()
+
+    def _report_deletion(self, key: bytes) -> None:
+        request = self.request
+        identity = request.identity
+        self.context.emit(
+            KeyDeleted(
+                operation="RewindBucket",
+                bucket=request.bucket,
+                key=key.decode(),
+                request_id=request.request_id,
+                remote=request.head.remote,
+                account=identity.owner,
+                user=(identity.actor or identity).user or None,
+                access_key=identity.access_key or None,
+            )
+        )
 
     async def _read_bucket_again(self) -> Bucket:
         """Raises S3Error unless the decisions that were based on the former record still hold."""

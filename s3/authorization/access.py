@@ -23,6 +23,7 @@ from s3.errors import S3Error
 from s3.objects.metadata import ObjectMeta, decode
 from s3.policies.acl import allows
 from s3.policies.decision import Decision, Question, evaluate
+from s3.policies.explanation import Refusal
 from s3.policies.language import ARN, Statements, bucket_arn, object_arn
 from s3.protocol.messages import OWN_USER_AGENT
 from s3.protocol.names import is_bucket_name
@@ -105,6 +106,7 @@ class RequestAccess:
         # The permissions that `require_possible` and `require` have checked, which `renew` checks again.
         self._possible: tuple[Sequence[Need], bool] | None = None
         self._required: list[Need] = []
+        self._last_refusal: Refusal | None = None
         self.has_read_key = False  # a quorum has answered for a key, which validates `cached`
         if cached is not None:
             self._buckets[cached.name] = cached
@@ -158,7 +160,7 @@ class RequestAccess:
         del self._versions[need.bucket, need.key, need.version_id]  # a second attempt reads again
         if isinstance(stored, NotFoundError):
             if self.must_conceal(stored, need):
-                raise S3Error("AccessDenied")
+                raise self.denial(is_concealing=True)
             raise stored
         self.check_version(need, stored.version.attributes)
         return stored
@@ -166,7 +168,14 @@ class RequestAccess:
     def check_version(self, need: Need, attributes: bytes) -> None:
         """See Access."""
         if not self.allows(need, attributes):
-            raise S3Error("AccessDenied")
+            raise self.denial()
+
+    def denial(self, *, is_concealing: bool = False) -> S3Error:
+        """See Access."""
+        reason = "" if self._last_refusal is None else self._last_refusal.explain()
+        if is_concealing:
+            reason = f"the key does not exist, which only a caller who may list it learns: {reason}"
+        return S3Error("AccessDenied", reason=reason)
 
     def must_conceal(self, error: ClusterError, need: Need) -> bool:
         """See Access."""
@@ -196,7 +205,7 @@ class RequestAccess:
             await self.require_possible(needs, anywhere=anywhere)
         for need in self._required:
             if not await self.may(need):
-                raise S3Error("AccessDenied")
+                raise self.denial()
 
     async def _may(self, need: Need, *, optimistic: bool = False, anywhere: bool = False) -> bool:
         """Decides on a permission. The version is read only if its tags or its ACL can make a difference."""
@@ -264,6 +273,7 @@ class RequestAccess:
 
         An anonymous caller is told that a bucket is missing, except in MinIO's dialect, because MinIO conceals that.
         """
+        denial = self.denial()  # before the following decisions replace the last refusal
         bucket = self._buckets.get(need.bucket)
         is_concealed = self._facts.identity.access_key or self._context.dialect
         if isinstance(bucket, NotFoundError) and is_bucket_name(need.bucket) and not is_concealed:
@@ -275,7 +285,7 @@ class RequestAccess:
         )
         if is_missing and is_plain_read and self._may_list(need):
             return NotFoundError("key")
-        return S3Error("AccessDenied")
+        return denial
 
     def _may_list(self, need: Need) -> bool:
         """Returns whether the caller may ask for a listing that shows the key, unless a Deny covers it as a prefix."""
@@ -375,6 +385,7 @@ class RequestAccess:
             about_actor = replace(question, facts=actor_facts)
             decision = evaluate(about_actor, own, protection.policy, is_foreign=False)
             if decision is not Decision.ALLOW:
+                self._last_refusal = Refusal(about_actor, own, protection.policy, is_foreign=False)
                 return decision
         if protection.acl_permission is None:
             by_acl = False
@@ -389,7 +400,10 @@ class RequestAccess:
                 is_signed=bool(identity.access_key),
                 account_id=identity.owner_id if is_foreign else "",
             )
-        return evaluate(question, own, protection.policy, is_foreign=is_foreign, by_acl=by_acl)
+        decision = evaluate(question, own, protection.policy, is_foreign=is_foreign, by_acl=by_acl)
+        if decision is not Decision.ALLOW:
+            self._last_refusal = Refusal(question, own, protection.policy, is_foreign)
+        return decision
 
 
 def _listings_of(key: str) -> Iterator[dict[str, str]]:

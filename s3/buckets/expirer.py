@@ -31,6 +31,7 @@ from cluster.objects.model import (
     HeadIsNot,
     Objects,
     Version,
+    version_text,
 )
 from s3.buckets.key_pages import KeyPages
 from s3.buckets.lifecycle import (
@@ -50,6 +51,7 @@ from s3.buckets.replication import (
 )
 from s3.buckets.settings import settings_of
 from s3.objects.causes import CauseName, caused_by
+from s3.objects.deletions import KeyDeleted
 from s3.objects.lock import may_remove
 from s3.objects.metadata import decode
 
@@ -363,6 +365,14 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         with self._passing_over(bucket, key), suppress(PreconditionError):
             await self.objects.delete(
                 bucket, key, (same, head), version_id=version_id, cause=caused_by(CauseName.EXPIRY)
+            )
+            self.emit(
+                KeyDeleted(
+                    operation="Lifecycle",
+                    bucket=bucket.name,
+                    key=key.decode(),
+                    version_id=None if version_id is None else version_text(version.version_id),
+                )
             )
             return True
         return False

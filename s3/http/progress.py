@@ -9,6 +9,8 @@ from typing import Protocol
 
 import trio
 
+from cluster.base.request_waits import note_wait
+
 _SIOCOUTQNSD = 0x894B  # <linux/sockios.h>
 
 
@@ -40,8 +42,11 @@ class ClientProgress:
     def stop_waiting(self, moved: int = 0) -> None:
         """Records that the server has stopped waiting, and that the client has transferred `moved` bytes."""
         self._moved += moved
-        self._waited += max(0.0, trio.current_time() - self._waits_since)
-        self._waits_since = math.inf
+        if self._waits_since < math.inf:
+            seconds = max(0.0, trio.current_time() - self._waits_since)
+            self._waited += seconds
+            self._waits_since = math.inf
+            note_wait("client", seconds)
 
     def excuse(self, seconds: float, now: float) -> None:
         """Deducts time in which the server was late, and would not have noticed the client's bytes."""

@@ -106,7 +106,7 @@ async def _key_of(context: Context, encryption: Encryption, sent: CustomerKey | 
     assert context.key_encryption_keys is not None
     if sent is not None:
         if sent.md5 != encryption.key_encryption_key:
-            raise S3Error("AccessDenied")
+            raise S3Error("AccessDenied", reason="the object is encrypted with another SSE-C key")
         wrapping_key = sent.key
     else:
         with _kms_errors():

@@ -128,7 +128,7 @@ def _accepted(
     if settings.ownership == ENFORCED:
         raise S3Error("AccessControlListNotSupported")
     if parsed.owner not in {None, owner_id, principal_name(owner_id)}:
-        raise S3Error("AccessDenied")
+        raise S3Error("AccessDenied", reason="the ACL names another owner")
     acl = bind(parsed.acl, ids, owner_id, bucket_owner)
     check_acl(settings, acl, bucket_owner)
     return None if acl == private_acl(owner_id) else acl

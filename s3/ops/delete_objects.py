@@ -121,7 +121,7 @@ async def _authorize(context: Context, request: S3Request, entry: _Entry) -> _De
     needs = deletion_needs(Need(action, request.bucket, key, version_id), expect)
     for need in needs:
         if not await request.access.may(need):
-            return S3Error("AccessDenied")
+            return request.access.denial()
     return _Deletion(key, needs[0], expect)
 
 
@@ -146,6 +146,10 @@ async def delete_objects(context: Context, request: S3Request, parsed: DeleteObj
         for key, entry, outcome in zip(keys, entries, outcomes, strict=True)
         if not isinstance(outcome, S3Error)
     ]
+    denied = [error for error in outcomes if isinstance(error, S3Error) and error.status == 403]
+    if denied:
+        first = denied[0].reason or denied[0].message
+        response.denial = f"{len(denied)} of {len(entries)} keys were denied, the first so: {first}"
     return response
 
 
@@ -198,5 +202,5 @@ async def _delete_one(
         return error
     except ClusterError as error:
         if request.access.must_conceal(error, target):
-            return S3Error("AccessDenied")
+            return request.access.denial(is_concealing=True)
         return translate(error, Subject(bucket=bucket.name, key=key.decode(), condition="If-Match"))

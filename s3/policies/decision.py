@@ -67,7 +67,7 @@ def evaluate(
         for statement in statements.about(question.action):
             if statement.allow and allowed[side]:
                 continue
-            if not _matches(statement, question, is_foreign):
+            if not matches(statement, question, is_foreign):
                 continue
             if not statement.allow:
                 return Decision.EXPLICIT_DENY
@@ -82,7 +82,8 @@ def evaluate(
     return Decision.ALLOW if is_allowed else Decision.IMPLICIT_DENY
 
 
-def _matches(statement: Statement, question: Question, is_foreign: bool) -> bool:
+def matches(statement: Statement, question: Question, is_foreign: bool) -> bool:
+    """Returns whether a statement that covers the action of a question applies to it. See `evaluate`."""
     try:
         if not question.is_prefix:
             return statement.is_about(question.resource, question.facts, is_foreign=is_foreign)

@@ -142,6 +142,18 @@ class Statement:
     ids: Mapping[PrincipalName, str] = attrs.field(factory=dict, eq=False)  # see PrincipalIds
     own_account_only: bool = False  # applies only to callers in the bucket's account
     empty_operators: tuple[str, ...] = attrs.field(default=(), eq=False)  # only for validation
+    # Where it stands, for operators: such as 'statement 2 ("Sid")', and "policy NAME".
+    place: str = attrs.field(default="a statement", eq=False)
+    policy: str = attrs.field(default="a policy", eq=False)
+
+    @property
+    def origin(self) -> str:
+        """The statement and its policy, in words."""
+        return f"{self.place} of {self.policy}"
+
+    def without_conditions(self) -> Statement:
+        """Returns the statement as it would be without its Condition."""
+        return attrs.evolve(self, conditions=())
 
     def names(self, action: str) -> bool:
         """Returns whether the statement covers this action.
@@ -236,19 +248,38 @@ class Grants:
 
 EVERYTHING = Grants(everything=True)
 NO_GRANTS = Grants()  # a bucket may still allow something
-DENIED = Grants((Statement(False, (compile_pattern("*"),), (compile_pattern("*"),)),))
+_ANYTHING = (compile_pattern("*"),)
+DENIED = Grants(
+    [
+        Statement(
+            allow=False,
+            actions=_ANYTHING,
+            resources=_ANYTHING,
+            place="the absence",
+            policy="a readable policy or a group that the caller should have",
+        )
+    ]
+)
 
 
 @memoize(16 * MIB)
-def grants_of(documents: tuple[str, ...], denying: tuple[str, ...] = ()) -> Grants:
+def grants_of(
+    documents: tuple[str, ...], denying: tuple[str, ...] = (), names: tuple[str, ...] = ()
+) -> Grants:
     """Combines identity policies, and the Deny statements of those in `denying`.
 
-    If one cannot be parsed, everything is denied, since it might contain any Deny.
+    If one cannot be parsed, everything is denied, since it might contain any Deny. `names` describes each of the
+    documents, and then each of `denying`, for explanations.
     """
+    statements = []
     try:
-        statements = [statement for document in documents for statement in parse_policy(document)]
-        for document in denying:
-            statements += [statement for statement in parse_policy(document) if not statement.allow]
+        for number, document in enumerate((*documents, *denying)):
+            name = names[number] if names else "a policy"
+            statements += [
+                attrs.evolve(statement, policy=name)
+                for statement in parse_policy(document)
+                if number < len(documents) or not statement.allow
+            ]
     except PolicyError:
         return DENIED
     return Grants(statements)
@@ -256,7 +287,8 @@ def grants_of(documents: tuple[str, ...], denying: tuple[str, ...] = ()) -> Gran
 
 def limit_grants(grants: Grants, documents: Sequence[str]) -> Grants:
     """Narrows grants to what each of these policies allows ("Session policies", IAM User Guide)."""
-    limits = tuple(grants_of((document,)).statements for document in documents)
+    names = ("the policy of the access key or the session",)
+    limits = tuple(grants_of((document,), (), names).statements for document in documents)
     return attrs.evolve(grants, limits=grants.limits + limits) if limits else grants
 
 
@@ -408,6 +440,8 @@ def _statement(
         bucket=bucket,
         ids=ids,
         empty_operators=list_empty_operators(fields),
+        place=f'{where} ("{fields["Sid"]}")' if fields.get("Sid") else where,
+        policy=f"the policy of bucket {bucket}" if bucket else "a policy",
     )
 
 

@@ -251,6 +251,7 @@ class Response:
     length: int | None = None
     close: bool = False  # whether this response ends the connection
     deleted: Sequence[tuple[str, str | None]] = ()  # keys and version ids, for the audit log
+    denial: str | None = None  # why a part of a successful request was denied, for operators
     read: ReadVersion | None = None  # for event notifications
     error: tuple[str, str] | None = None  # its code and message, which a HEAD has no body for
     on_end: Callable[[int, int, bool], None] | None = None  # gets the arguments of `end`

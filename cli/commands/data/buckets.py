@@ -8,6 +8,7 @@ from cli import exits
 from cli.client import call_node
 from cli.commands.data.emptying import empty_bucket
 from cli.commands.data.rewind import bucket_rewind
+from cli.commands.data.usage import bucket_usage
 from cli.commands.options import JSON, STATE, YES, check_quota_options, confirm, quota_options
 from cli.exits import fail
 from cli.output import access as output
@@ -25,6 +26,7 @@ def bucket() -> None:
 
 
 bucket.add_command(bucket_rewind)
+bucket.add_command(bucket_usage)
 
 
 @bucket.command("list")
@@ -79,15 +81,6 @@ def bucket_remove(*, name: str, force: bool, yes: bool, state: Path | None) -> N
             exits.FAILED,
         )
     paragraph(f"bucket {name} removed")
-
-
-@bucket.command("usage")
-@click.argument("name", default="")
-@STATE
-@JSON
-def bucket_usage(*, name: str, state: Path | None, as_json: bool) -> None:
-    """Show the objects, versions and bytes of one bucket, or of all. This takes no scan."""
-    show(call_node(state, api.ListBucketUsage(name)), output.print_usage, as_json=as_json)
 
 
 @bucket.command("quota")

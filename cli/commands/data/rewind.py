@@ -1,6 +1,5 @@
 """`storectl bucket rewind`: returns a versioned bucket to its state at an earlier time."""
 
-import re
 import shlex
 import sys
 from collections import Counter
@@ -13,7 +12,7 @@ from msgspec.structs import replace
 
 from cli import exits
 from cli.client import call_node
-from cli.commands.options import STATE, YES, confirm, parse_duration
+from cli.commands.options import STATE, YES, confirm, parse_duration, parse_local_date
 from cli.exits import fail
 from cli.output.console import paragraph
 from cli.output.text import escaped, format_duration, format_size, format_time, plural
@@ -21,7 +20,6 @@ from cli.target import address_arguments
 from cluster.admin.api import rewind as api
 
 _SHOWN_CHANGES = 20  # of a plan that is not a dry run
-_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}([T ][0-9]{2}:.*)?")
 
 
 @attrs.define
@@ -149,19 +147,9 @@ def _first_request(name: str, prefix: str, time: str) -> api.PlanRewind:
     if (seconds := parse_duration(time)) is not None:
         return api.PlanRewind(name, prefix, ago_seconds=seconds)
     try:
-        return api.PlanRewind(name, prefix, to_ms=_parse_local_date(time))
+        return api.PlanRewind(name, prefix, to_ms=parse_local_date(time))
     except (ValueError, OverflowError) as error:
         raise click.BadParameter(f"{time!r}: {error}", param_hint="--to") from None
-
-
-def _parse_local_date(text: str) -> int:
-    """Converts an ISO 8601 date, by default in the local time zone, to milliseconds since 1970. Raises ValueError."""
-    if not _DATE.fullmatch(text):
-        raise ValueError("give an age such as 2h, or a date such as '2026-03-01 14:30'")
-    when = datetime.fromisoformat(text)
-    if when.timestamp() != when.replace(fold=1).timestamp():
-        raise ValueError("the clocks were changed at this time, so add an offset such as +01:00")
-    return max(0, round(when.timestamp() * 1_000_000) // 1000)
 
 
 def _describe_time(time_ms: int) -> str:

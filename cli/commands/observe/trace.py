@@ -1,32 +1,44 @@
-"""`storectl trace`: prints requests, admin operations and log events as they happen."""
+"""`storectl trace`: prints requests, admin operations and log events as they happen, or searches those of the past."""
 
 import math
 import sys
 import time
 from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, get_args
 
 import click
+from click.core import ParameterSource
 from msgspec.structs import replace
 
+from cli import exits
 from cli.client import call_node
+from cli.commands.observe.history import print_history
 from cli.commands.observe.polling import note_silent_nodes, poll_node, print_note
-from cli.commands.options import STATE
-from cli.output.text import escaped, format_size
-from cluster.admin.api.feed import (
-    LOG_LEVELS,
-    AdminRecord,
-    FeedKind,
-    FeedRecord,
-    GetFeed,
-    RequestRecord,
-)
+from cli.commands.options import STATE, parse_duration, parse_local_date
+from cli.exits import fail
+from cli.output.records import format_record
+from cluster.admin.api.feed import LOG_LEVELS, FeedKind, FeedRecord, GetFeed, RequestRecord
+from cluster.admin.api.history import GetHistory
 from cluster.base.printable_json import printable_json
 
 _POLL_SECONDS = 0.5
 _RECENT = 100  # records with which --recent begins
 _PAGE = 5000  # records in one response
+_ONLY_LIVE = ("kinds", "errors", "min_seconds", "level", "recent", "request_id")
+_TIME_HELP = "an age such as 2h, or a date such as '2026-03-01 14:30' in this machine's time zone."
+
+
+def _parse_time(_context: click.Context, _option: click.Parameter, text: str | None) -> Any:
+    if text is None:
+        return None
+    try:
+        if (seconds := parse_duration(text)) is not None:
+            return datetime.now(UTC) - timedelta(seconds=seconds)  # noqa: TID251 - no runtime here
+        return datetime.fromtimestamp(parse_local_date(text) / 1000, UTC)
+    except (ValueError, OverflowError) as error:
+        raise click.BadParameter(f"{text!r}: {error}") from None
 
 
 @click.command("trace")
@@ -65,15 +77,71 @@ _PAGE = 5000  # records in one response
 @click.option(
     "--recent", is_flag=True, help="Begin with up to 100 records that the nodes still have."
 )
+@click.option(
+    "--request",
+    "request_id",
+    default="",
+    metavar="ID",
+    help="Show the recent failed or slow request with this x-amz-request-id, and exit.",
+)
+@click.option(
+    "--history",
+    is_flag=True,
+    help="Search the recorded deletions, changes of buckets and admin changes, the newest first, and exit.",
+)
+@click.option("--since", metavar="TIME", callback=_parse_time, help=f"With --history: {_TIME_HELP}")
+@click.option("--until", metavar="TIME", callback=_parse_time, help="With --history: like --since.")
 @click.option("--count", type=click.IntRange(1), help="Exit after this many records.")
 @STATE
 @click.option("--json", "as_json", is_flag=True, help="Print each record as one line of JSON.")
 def trace(
-    *, recent: bool, count: int | None, state: Path | None, as_json: bool, **filters: Any
+    *, history: bool, count: int | None, state: Path | None, as_json: bool, **options: Any
 ) -> None:
-    """Show the requests of all nodes as they end, until Ctrl-C. Times are in UTC."""
+    """Show the requests of all nodes as they end, until Ctrl-C. Times are in UTC.
+
+    A denied request shows the statement that has denied it, and a slow one what it has waited for.
+    """
+    if history:
+        _refuse_options(_ONLY_LIVE, "cannot be used with --history")
+        filters = {name: value for name, value in options.items() if name not in _ONLY_LIVE}
+        print_history(state, GetHistory(**filters), count or math.inf, as_json=as_json)
+        return
+    _refuse_options(("since", "until"), "needs --history")
+    filters = {name: value for name, value in options.items() if name in GetFeed.__struct_fields__}
     request = GetFeed(limit=_PAGE, **filters)
-    left = count or math.inf
+    if options["request_id"]:
+        _refuse_options(("text", "kinds"), "cannot be used with --request")
+        _print_request(state, request, options["request_id"].strip().upper(), as_json=as_json)
+    else:
+        _follow(state, request, count or math.inf, recent=options["recent"], as_json=as_json)
+
+
+def _refuse_options(names: tuple[str, ...], why: str) -> None:
+    context = click.get_current_context()
+    for option in context.command.params:
+        is_given = context.get_parameter_source(option.name) is ParameterSource.COMMANDLINE
+        if option.name in names and is_given:
+            raise click.UsageError(f"{option.opts[0]} {why}")
+
+
+def _print_request(state: Path | None, request: GetFeed, request_id: str, *, as_json: bool) -> None:
+    page = call_node(state, replace(request, kinds=("request",), text=request_id))
+    for record in page.records:
+        if isinstance(record, RequestRecord) and record.request_id == request_id:
+            _print_record(record, as_json=as_json)
+            return
+    if page.unreachable:
+        silent = ", ".join(page.unreachable)
+        fail(f"the request may be known to {silent}, which did not answer", exits.UNAVAILABLE)
+    fail(
+        f"no node has the request {request_id}. Each keeps its latest failed and slow requests until it restarts",
+        exits.NOT_FOUND,
+    )
+
+
+def _follow(
+    state: Path | None, request: GetFeed, left: float, *, recent: bool, as_json: bool
+) -> None:
     unreachable = list[str]()
     page = call_node(state, replace(request, limit=_RECENT if recent else 0))
     print_note("tracing; press Ctrl-C to stop")
@@ -85,7 +153,7 @@ def trace(
                     f"at least {page.skipped} records were skipped: use filters, or the audit log"
                 )
             for record in page.records:
-                print(printable_json(record) if as_json else format_record(record))
+                _print_record(record, as_json=as_json)
                 left -= 1
                 if left == 0:
                     return
@@ -94,32 +162,5 @@ def trace(
             page = poll_node(state, replace(request, cursor=page.cursor))
 
 
-def format_record(record: FeedRecord) -> str:
-    """Returns one line for people, in which a client's text is escaped."""
-    match record:
-        case RequestRecord():
-            target = "/".join(name for name in (record.bucket, record.key) if name) or "-"
-            caller = record.user or record.account or "anonymous"
-            words = [
-                f"{record.status} {record.operation} {target}",
-                f"{caller}@{record.remote}",
-                f"{record.seconds * 1000:.1f} ms",
-                f"in {format_size(record.received_bytes)}" if record.received_bytes else "",
-                f"out {format_size(record.sent_bytes)}" if record.sent_bytes else "",
-                record.code or "",
-                record.reason or "",
-                "" if record.is_complete else "incomplete",
-            ]
-        case AdminRecord():
-            words = [
-                f"{record.status} {record.action} {record.request}",
-                record.caller + (f"@{record.remote}" if record.remote else ""),
-                f"via {record.via}" if record.via else "",
-            ]
-        case _:
-            words = [f"{record.level} {record.event}"]
-            words += [
-                f"{name}={value}" for name, value in record.fields.items() if value is not None
-            ]
-    moment = record.time.time().isoformat("milliseconds")
-    return escaped("  ".join([moment, record.node_name, *filter(None, words)]))
+def _print_record(record: FeedRecord, *, as_json: bool) -> None:
+    print(printable_json(record) if as_json else format_record(record))

@@ -42,6 +42,8 @@ class BucketUsage(AdminResponse, frozen=True, kw_only=True):
     uploads: int  # open multipart uploads
     bytes: int  # of all versions
     tiered_bytes: int  # of those whose data has moved to a tier
+    counted_bytes: int | None = None  # towards quotas, as `bytes` in BucketInfo
+    quota_bytes: int | None = None  # null if the bucket has no limit of its own
     dedup: bool = False  # new data is deduplicated
     # The buckets of an account share data, so these two cover all of them. Null if this one has never deduplicated.
     # Of the objects and parts that are stored as shared data.

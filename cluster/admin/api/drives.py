@@ -19,6 +19,8 @@ class ScrubProgress(AdminResponse, frozen=True, kw_only=True):
     corruptions: int | None = None  # corrupt or missing shards, rows, pages and files
     needed_seconds: int | None = None  # the estimated working time of a whole pass
     is_window_too_short: bool | None = None  # for a pass within `healing.scrub_days`
+    verified_bytes: int | None = None  # in that pass
+    verified_shards: int | None = None  # likewise; also null if the drive was reopened during it
 
 
 class DiskErrorCounts(AdminResponse, frozen=True, kw_only=True):

@@ -23,6 +23,15 @@ class _Record(AdminResponse, frozen=True, kw_only=True, tag_field="kind"):
     node_name: str
 
 
+class RequestWait(AdminResponse, frozen=True):
+    """The time for which a request has waited for its client, for admission, or for one drive. Waits can overlap."""
+
+    cause: Literal["client", "admission", "drive"]
+    seconds: float
+    drive: str | None = None
+    node_name: str | None = None  # of that drive
+
+
 class RequestRecord(_Record, frozen=True, kw_only=True, tag="request"):
     """An S3 request whose response has ended."""
 
@@ -31,6 +40,9 @@ class RequestRecord(_Record, frozen=True, kw_only=True, tag="request"):
     account: str | None  # null if the request was not authenticated
     user: str | None  # null for an account's own key
     access_key: str | None
+    claimed_key: str | None = (
+        None  # of a refused signature; only its beginning if the key is unknown
+    )
     method: str
     operation: str  # such as "GetObject"
     bucket: str | None
@@ -39,15 +51,36 @@ class RequestRecord(_Record, frozen=True, kw_only=True, tag="request"):
     copy_source: str | None  # the header x-amz-copy-source
     status: int
     code: str | None  # of an S3 error
-    reason: str | None  # the cause of a status of 500 or above
+    reason: str | None  # the cause of a denial, or of a status of 500 or above
     is_complete: bool  # the whole response was sent
     seconds: float
     first_byte_seconds: float
+    waits: tuple[RequestWait, ...] = ()  # the longest, from 10 ms up
     received_bytes: int
     sent_bytes: int
     scheme: str
     host: str | None
     user_agent: str | None
+
+
+class DeletionRecord(_Record, frozen=True, kw_only=True, tag="deletion"):
+    """A key that was deleted. The caller is as in RequestRecord, and empty for a lifecycle rule."""
+
+    request_id: str
+    remote: str
+    account: str | None
+    user: str | None
+    access_key: str | None
+    operation: str  # "DeleteObject", "DeleteObjects", "Lifecycle" or "RewindBucket"
+    bucket: str
+    key: str
+    version_id: str | None  # if one version was removed by its id
+
+
+class LostRecord(_Record, frozen=True, kw_only=True, tag="lost"):
+    """A note that a node has had to drop records before this time."""
+
+    records: int
 
 
 class AdminRecord(_Record, frozen=True, kw_only=True, tag="admin"):
@@ -88,8 +121,9 @@ class GetFeed(AdminRequest[FeedPage], frozen=True):
     """Returns the newest `limit` records of all nodes since `cursor`. It does not wait for new ones.
 
     Poll it once or twice a second. Without a cursor, it returns the recent past. Each process always keeps its last
-    1,000 records of the kinds "log" and "admin". It keeps the other kinds only for 15 seconds after a poll that has
-    asked for them. A record must match all given filters; one that lacks the field of a filter does not match.
+    1,000 records of each of these: log events, admin changes, admin refusals, denied requests, server errors, other
+    failed requests, and those that took half a second or more. It keeps all others only for 15 seconds after a poll
+    that has asked for them. A record must match all given filters; one that lacks the field of a filter does not match.
     """
 
     route = "GET /feed"
@@ -112,7 +146,7 @@ class GetFeed(AdminRequest[FeedPage], frozen=True):
 class ActiveShare(AdminResponse, frozen=True, kw_only=True):
     """The recent S3 requests of one client, or to one bucket."""
 
-    name: str  # a bucket; or a user, "root of ACCOUNT" or "anonymous". "(others)" sums up what exceeds the limits.
+    name: str  # a bucket; or a user, "root of ACCOUNT", "refused key KEY" or "anonymous". "(others)" is the rest.
     remote: str  # the client's address; empty for a bucket
     requests_per_second: float
     errors_per_second: float  # status 400 and above

@@ -107,6 +107,14 @@ class CodeAdvice(AdminResponse, frozen=True, kw_only=True):
     benefit: str  # continues "The store would ..."
 
 
+class SpaceForecast(AdminResponse, frozen=True):
+    """The growth of the used space on the drives, and when they will be full at that rate."""
+
+    bytes_per_day: int
+    measured_days: float  # up to 30
+    days_until_full: float | None  # null if it does not grow
+
+
 class ClusterStatus(AdminResponse, frozen=True):
     """The health of the cluster, as seen by the node that answers."""
 
@@ -145,6 +153,9 @@ class ClusterStatus(AdminResponse, frozen=True):
     # The drives that are absent or lack data, with what they have yet to do. It explains a null in `tolerates` or in
     # `missing_shards`.
     waits_for: str = ""
+    forecast: SpaceForecast | None = (
+        None  # null in the first day, and while a drive does not answer
+    )
 
 
 class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):

@@ -77,6 +77,8 @@ async def _list_usage(context: AdminContext, request: api.ListBucketUsage) -> li
             uploads=counts.uploads,
             bytes=counts.bytes,
             tiered_bytes=counts.tiered_bytes,
+            counted_bytes=counts.quota_bytes,
+            quota_bytes=(bucket.quota.bytes or None) if bucket.quota else None,
             dedup=bucket.deduplicates,
             account_shared_bytes=savings[bucket.sharing.space].referenced
             if bucket.sharing

@@ -27,8 +27,13 @@ _SEARCH_SECONDS = 10.0
 
 
 async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> api.RepairReport:
-    core = context.node.core
-    drives = await _drives_in_use(context.node)
+    return await describe_repairs(context.node)
+
+
+async def describe_repairs(node: Node) -> api.RepairReport:
+    """See GetRepairStatus."""
+    core = node.core
+    drives = await drives_in_use(node)
     counts = [drive.missing_shards for drive in drives]
     lost, is_complete = await find_unreadable(core, _SEARCH_SECONDS, with_shards=any(counts))
     tiers = await read_tier_health(core)
@@ -49,7 +54,7 @@ async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> a
     )
 
 
-async def _drives_in_use(node: Node) -> list[DriveInfo]:
+async def drives_in_use(node: Node) -> list[DriveInfo]:
     """Describes the drives that hold a position, or are taking one over or handing one over."""
     drives = describe_drives(node, node.layout, await node.core.drive_statuses())
     return [
@@ -166,7 +171,7 @@ async def _set_scrub_window(context: AdminContext, request: api.SetScrubWindow) 
 
 async def _get_scrub_status(context: AdminContext, _: api.GetScrubStatus) -> api.ScrubReport:
     core = context.node.core
-    drives = await _drives_in_use(context.node)
+    drives = await drives_in_use(context.node)
     return api.ScrubReport(
         **asdict(summarize_scrubs(drives, core.runtime.wall_ms())),
         **asdict(describe_background(core.background.switch.settings)),

@@ -10,6 +10,7 @@ from cluster.admin.api.healing import UnreadableObject
 from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import describe_queues
 from cluster.admin.code_status import describe_code_change, find_code_advice
+from cluster.admin.growth import read_forecast
 from cluster.admin.handlers.forks import describe_fork
 from cluster.admin.handlers.healing import describe_background, summarize_scrubs
 from cluster.admin.handlers.nodes import describe_nodes
@@ -48,7 +49,7 @@ async def _get_status(context: AdminContext, _: api.GetClusterStatus) -> api.Clu
 
 
 async def describe_cluster(node: Node) -> api.ClusterStatus:
-    """Returns the health of the cluster as this node sees it. It needs no quorum, and takes at most eleven seconds."""
+    """Returns the health of the cluster as this node sees it. It needs no quorum, and takes at most twelve seconds."""
     layout = node.layout
     lag = await node.recent_writes.read_lag()
     statuses, catching_up = node.recent_writes.apply(lag, await node.core.drive_statuses())
@@ -94,6 +95,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         code_change=describe_code_change(node.core, statuses, moves.recoding),
         code_advice=await find_code_advice(node.core, statuses),
         has_parity=has_parity(layout),
+        forecast=await read_forecast(node, statuses),
     )
     return with_unreadable(status, lost, name_absent_drives(node.core))
 

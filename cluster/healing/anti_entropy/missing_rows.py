@@ -4,7 +4,7 @@ Each drive keeps a list of its missing rows. `deliver_hints` and the anti-entrop
 `fill_missing_rows` processes it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 
@@ -41,15 +41,23 @@ class DeliveredHints(msgspec.Struct, frozen=True):
     found_none: bool = False  # every peer has answered that it has no hint at all for the drive
 
 
-async def fill_missing_rows(copier: Copier, drive: Drive) -> FilledRows:
-    """Processes a page of missing rows: installs chosen ones, decides undecided ones and repairs corrupt ones."""
+async def fill_missing_rows(
+    copier: Copier, drive: Drive, on_repair: Callable[[RowKey], None] = lambda _: None
+) -> FilledRows:
+    """Processes a page of missing rows: installs chosen ones, decides undecided ones and repairs corrupt ones.
+
+    `on_repair` is called with each of the last kind.
+    """
     missing_rows = await copier.missing_rows(drive, copier.settings.rows)
     if missing_rows is None:
         return FilledRows()
 
     async def fill(missing: MissingRow) -> bool:
         if missing.ballot is None:
-            return await copier.repair(drive, missing.row)
+            is_repaired = await copier.repair(drive, missing.row)
+            if is_repaired:
+                on_repair(missing.row)
+            return is_repaired
         if not missing.chosen:
             await copier.decide_row(drive, missing.row, missing.ballot)
             return True

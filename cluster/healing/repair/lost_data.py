@@ -1,11 +1,11 @@
 """Finds the objects that can be neither read nor repaired at present, for lack of shards or of an intact row."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 
 import msgspec
 
 from cluster.base.errors import QuorumError
-from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey
+from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey, data_id_hlc
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.healing.repair.shards import LackingBody, read_repair_queues
 from cluster.healing.row_repair import Copier, for_each
@@ -58,7 +58,7 @@ async def find_lost_data(
 
     async def check(body: LackingBody) -> None:
         ref = healing_ref(body.repair.owner)
-        users = await _find_users(registers, ref, lambda part: part.data_id == body.data_id)
+        users = await _find_users_of(registers, body)
         if not users or len(lost) >= limit:
             return
         *_, part = users[0]
@@ -86,6 +86,34 @@ async def find_lost_data(
             await for_each(list(filter(is_candidate, bodies)), copier.settings.at_once, check)
 
 
+async def has_untried_repairs(
+    copier: Copier, drives_of: DrivesOf, failed: Container[bytes], before_ms: int
+) -> bool:
+    """Returns whether a corrupt row or a queued body awaits its repair. Raises ClusterError.
+
+    Lost rows do not count. Neither do the `failed` bodies, those that no record refers to, and those from after the
+    hybrid time `before_ms`.
+    """
+    drives = copier.registers.directory.of_key_space(copier.key_space).drives
+    after: DataId | None = NO_DATA_ID
+    while after is not None:
+        bodies, after, _ = await read_repair_queues(copier, drives_of, drives, after)
+        for body in bodies:
+            is_due = body.data_id not in failed and data_id_hlc(body.data_id) <= before_ms
+            if is_due and body.lacking and await _find_users_of(copier.registers, body):
+                return True
+    lost: list[LostData] = []
+    corrupt = await find_lost_rows(copier, _ROWS_AT_A_TIME, lost)
+    return len(lost) < _ROWS_AT_A_TIME and bool(corrupt - {data.row for data in lost})
+
+
+async def _find_users_of(
+    registers: RegisterClient, body: LackingBody
+) -> list[tuple[RowKey, Version, Part]]:
+    ref = healing_ref(body.repair.owner)
+    return await _find_users(registers, ref, lambda part: part.data_id == body.data_id)
+
+
 async def _group_by_queue_length(copier: Copier) -> tuple[Sequence[Drive], Sequence[Drive]]:
     """Returns the drives in service whose repair queues fit into one page, and then the others."""
     drives = copier.registers.directory.of_key_space(copier.key_space).drives
@@ -103,8 +131,11 @@ async def _group_by_queue_length(copier: Copier) -> tuple[Sequence[Drive], Seque
     return short, long
 
 
-async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> None:
-    """Like `find_lost_data`, for the rows that drives have found corrupt, and that the others cannot supply."""
+async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> set[RowKey]:
+    """Like `find_lost_data`, for the rows that drives have found corrupt, and that the others cannot supply.
+
+    Returns the corrupt rows that it has examined.
+    """
     registers = copier.registers
     rows = dict[RowKey, None]()
     drives = [
@@ -131,7 +162,9 @@ async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> No
         del lost[limit:]
 
     await for_each(range(len(drives)), len(drives), collect)
-    await for_each(list(rows)[:limit], copier.settings.at_once, check)
+    examined = list(rows)[:limit]
+    await for_each(examined, copier.settings.at_once, check)
+    return set(examined)
 
 
 async def _find_users(

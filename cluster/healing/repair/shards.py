@@ -109,7 +109,12 @@ class RepairCount:
 
     def may_be_lost(self, data_id: DataId) -> bool:
         """Returns whether the repair of a body has failed, or so many have that not all are remembered."""
-        return data_id in self.unrepairable or len(self.unrepairable) >= _MAX_LOST
+        return data_id in self.unrepairable or self.has_forgotten_failures
+
+    @property
+    def has_forgotten_failures(self) -> bool:
+        """Whether `unrepairable` may lack bodies, because it is full."""
+        return len(self.unrepairable) >= _MAX_LOST
 
 
 @attrs.define
@@ -273,8 +278,14 @@ class ShardRepair:
     """
 
     def __init__(
-        self, context: StoreContext, settings: HealingSettings, switch: BackgroundSwitch
+        self,
+        context: StoreContext,
+        settings: HealingSettings,
+        switch: BackgroundSwitch,
+        on_repair: Callable[[RowKey], None] = lambda _: None,
     ) -> None:
+        """`on_repair` is called with the row of each body that has got shards back."""
+        self._on_repair = on_repair
         self._context = context
         self._settings = settings
         self._switch = switch
@@ -530,6 +541,7 @@ class ShardRepair:
             await self._report_lost(body, str(error))
             return
         if rebuilt:
+            self._on_repair(owner)
             self.count.unrepairable.pop(body.data_id, None)
         shard_bytes = -(-part.size // part.k)  # rounded up
         self.count.shards += len(rebuilt)
@@ -537,7 +549,7 @@ class ShardRepair:
 
     async def _report_lost(self, body: LackingBody, reason: str) -> None:
         """Emits BeyondRepair for a body whose repair has failed, once, and only if its record still refers to it."""
-        if body.data_id in self.count.unrepairable or len(self.count.unrepairable) >= _MAX_LOST:
+        if self.count.may_be_lost(body.data_id):
             return
         # A throttled page can take longer than the grace period of a body that is deleted meanwhile.
         owner = body.repair.owner

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from cluster.base.ids import NO_DATA_ID, DataId, RowKey, data_id_hlc
 from cluster.base.meters import CounterMeter
@@ -88,10 +89,15 @@ class Scrubber:
         self._saved_at = trio.current_time()
         # The hybrid time at which the index last lost rows. Shards up to that time are expected, however recent.
         self._loss_ms = 0
+        self._shards: int | None = (
+            None  # that this scan has verified; the checkpoint does not store it
+        )
 
     def status(self) -> ScrubStatus:
         """Returns the progress and the findings of the present or the last scan."""
-        return self._checkpoint.status(self._now_ms(), self._period_ms, self._switch.scrub_window)
+        checkpoint = self._checkpoint
+        status = checkpoint.status(self._now_ms(), self._period_ms, self._switch.scrub_window)
+        return replace(status, verified_bytes=checkpoint.done, verified_shards=self._shards)
 
     def start_now(self) -> None:
         """Abandons the present scan, and starts an urgent one."""
@@ -138,6 +144,7 @@ class Scrubber:
         now_ms = self._now_ms()
         rng = self._runtime.rng
         self._checkpoint.begin(now_ms, self._switch.scrub_request, ends, rng)
+        self._shards = 0
         self._checkpoint.file_cursor = FIRST_FILE if self._medium else None
         await self._estimate_total()
         self.save()
@@ -228,6 +235,8 @@ class Scrubber:
             checkpoint.batch = last, files[0].address
             self._save_if_due()
             await self._check_next_files(files)
+        if self._shards is not None:
+            self._shards += len(rows)
         await self._advance_cursor((phase, last))
 
     async def _end_shard_phase(self, phase: int) -> None:

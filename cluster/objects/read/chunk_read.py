@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import RowKey
 from cluster.base.path_sizes import MEDIUM_WORK, SMALL_WORK
+from cluster.base.request_waits import note_wait
 from cluster.drives.distance import (
     order_by_arrival,
     order_by_distance,
@@ -472,8 +473,10 @@ class ChunkRead:
             self._buffer.settle(into)
             now = trio.current_time()
             self._times.note(drive.drive_id, now - begun, now)
+            note_wait(drive.drive_id, now - begun)
         except trio.Cancelled:
             now = trio.current_time()
+            note_wait(drive.drive_id, now - begun)
             self._times.note_given_up(drive.drive_id, now - begun, now)
             raise
         except ShardMissingError:

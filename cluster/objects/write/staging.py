@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import OverloadedError, QuorumError, StorageFullError
 from cluster.base.ids import DriveId
+from cluster.base.request_waits import note_wait
 from cluster.drives.drive import ANSWERING, Blob, DriveBusyError, DriveError, DriveFullError
 from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.position_set import PositionSet
@@ -80,6 +81,7 @@ class Staging:
         self._steps = 1.0  # the size of the largest chunk, as a multiple of _STEP_BYTES
         self._changed = Waiter()
         self._is_over: Callable[[], bool] | None = None  # what the caller waits for
+        self._slowest: ShardQueue | None = None  # the shard that has ended that wait
 
     def open(self, size_hint: int) -> None:
         """Opens a shard of about `size_hint` bytes on every usable drive."""
@@ -301,7 +303,7 @@ class Staging:
                     if size and self._active <= self._written and self._is_furthest_behind(shard):
                         seconds = shard.own_clock.read(trio.current_time()) - busy_before
                         self._ticket.note_stored(size * self._header.k, seconds)
-                    self._note_change()
+                    self._note_change(shard)
         except DriveFullError:
             self._note_full(position)
         except DriveBusyError as error:
@@ -321,13 +323,14 @@ class Staging:
 
     def _drop(self, positions: Container[int]) -> None:
         """Aborts the shards at these positions, which the body then lacks until they are repaired."""
-        for shard in self._select(positions):
+        dropped = self._select(positions)
+        for shard in dropped:
             self._shards.remove(shard)
             self._active.remove(shard.position)
             self._stalled_seconds = 0.0
             shard.drop()
             self._end_trial(shard, has_kept_up=False)
-        self._note_change()
+        self._note_change(dropped[0] if dropped else None)
 
     def _note_full(self, position: int) -> None:
         """Records that a drive is out of space, for this body and for later ones of a similar size."""
@@ -349,16 +352,24 @@ class Staging:
     async def _wait(self, is_over: Callable[[], bool]) -> None:
         """Waits for a condition on the shards. It needs no timeout, because `review` drops those that hang."""
         self._is_over = is_over
+        self._slowest = None
+        begun = trio.current_time()
         try:
             while not is_over() and self._can_succeed:
                 await self._changed.sleep()
         finally:
             self._is_over = None
+            self._note_wait(trio.current_time() - begun)
         self._require_enough()
 
-    def _note_change(self) -> None:
-        """Wakes the caller if its wait is over, or if the write has failed."""
+    def _note_wait(self, seconds: float) -> None:
+        if self._slowest is not None:
+            note_wait(self._slowest.drive.drive_id, seconds)
+
+    def _note_change(self, shard: ShardQueue | None) -> None:
+        """Wakes the caller if a change of this shard has ended its wait, or has failed the write."""
         if self._is_over is not None and (self._is_over() or not self._can_succeed):
+            self._slowest = self._slowest or shard
             self._changed.wake()
 
     def _require_enough(self) -> None:

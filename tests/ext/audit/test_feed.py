@@ -3,6 +3,7 @@
 import os
 
 import pytest
+from msgspec.structs import replace
 
 from cli.serve.log import Log
 from cluster.admin.api.base import AdminCaller
@@ -11,7 +12,7 @@ from cluster.admin.service import AdminCall
 from cluster.membership.monitor import PeerChanged
 from ext.api import connect_consumers
 from ext.audit.activity import CountActivity, merge_shares
-from ext.audit.feed import WATCH_MS, FindRecords
+from ext.audit.feed import WATCH_MS, FindRecords, TakeRecords
 from ext.audit.recorder import Recorder
 from tests.support.s3.answered_requests import answered
 
@@ -48,16 +49,16 @@ def process():
     os.close(sink)
 
 
-def test_requests_are_kept_only_while_someone_watches(process):
-    process.emit(answered(key="unseen"))
+def test_ordinary_requests_are_kept_only_while_someone_watches(process):
+    process.emit(answered(key="unseen", status=200))
     assert process.poll().records == []
-    process.emit(answered(key="first"))
+    process.emit(answered(key="first", status=200))
     cursor = process.ms
     assert [one.key for one in process.poll().records] == ["first"]
-    process.emit(answered(key="second"))
+    process.emit(answered(key="second", status=200))
     assert [one.key for one in process.poll(cursor).records] == ["second"]
     process.ms += WATCH_MS + 1
-    process.emit(answered(key="unseen"))
+    process.emit(answered(key="unseen", status=200))
     assert process.poll().records == []
 
 
@@ -136,3 +137,37 @@ def test_many_clients_take_bounded_memory(process):
         "(others)",
         500,
     )
+
+
+def test_failed_and_slow_requests_are_kept_without_a_watcher_and_push_out_no_other_kind(process):
+    process.emit(answered(key="denied", status=403, denial="no policy allows it"))
+    process.emit(answered(key="slow", seconds=2.0, waits={"client": 0.001, b"d" * 16: 1.5}))
+    for _ in range(1500):
+        process.emit(answered(key="absent", status=404))
+    (denied,) = process.poll(prefix="denied").records
+    assert denied.reason == "no policy allows it"
+    (slow,) = process.poll(prefix="slow").records
+    assert [(wait.cause, wait.seconds) for wait in slow.waits] == [("drive", 1.5)]
+    process.emit(answered(key="watched", status=404))
+    assert len(process.poll(prefix="watched").records) == 1
+
+
+def test_refusals_push_out_no_admin_change(process):
+    stranger = AdminCaller("anonymous", "")
+    process.emit(AdminCall(action="admin:AddUser", is_change=True, caller=stranger, status=200))
+    for _ in range(1500):
+        process.emit(AdminCall(action="GET /metrics", is_change=False, caller=stranger, status=401))
+    assert len(process.poll(operation="AddUser").records) == 1
+
+
+def test_the_records_of_a_gateway_move_to_the_storage_process_in_their_order(process):
+    for key in "first", "third":
+        process.emit(answered(key=key, status=404))
+        process.ms += 10
+    taken = process.recorder.recent.take(TakeRecords("client-error"))
+    assert process.poll().records == []
+    process.ms -= 15
+    process.recorder.recent.add("client-error", replace(taken[0][1], key="second"), process.ms)
+    process.ms += 15
+    process.recorder.recent.merge("client-error", taken)
+    assert [one.key for one in process.poll(errors=True).records] == ["first", "second", "third"]

@@ -9,15 +9,14 @@ import pytest
 from cli.serve.runtime import SystemRuntime
 from cluster.admin.api.base import AdminCaller
 from cluster.admin.api.traffic import MAX_GROWTH_DAYS, GetGrowth
+from cluster.admin.growth import DAY_MS, DailySize, SizeHistory, forecast_space
 from cluster.admin.service import AdminContext
 from cluster.drives.scrub_window import parse_scrub_window
 from cluster.node.startup import open_node
 from cluster.state.config import load_config
-from ext.metrics.growth import DailySize, SizeHistory, get_growth, record_growth
+from ext.metrics.growth import get_growth, record_growth
 from tests.support.e2e.node import NO_RESERVE
 from tests.support.objects.local_store import put_request
-
-DAY_MS = 86_400_000
 
 
 def test_a_day_keeps_its_last_measurement_and_its_last_known_capacity():
@@ -82,3 +81,14 @@ async def test_outside_the_scrub_window_only_changes_of_the_objects_are_recorded
         await node.store.put(bucket, b"a", put_request(bytes(10)))
         await record_growth(node)
         assert await node.registers.read_document(b"growth") != before
+
+
+@pytest.mark.parametrize(
+    ("used_by_age", "days_left"),
+    [({10: 300}, 30), ({90: 0, 10: 300, 1: 399}, 30), ({20: None, 10: 300}, 30), ({10: 500}, None)],
+)
+def test_the_forecast_extrapolates_the_last_thirty_days(used_by_age, days_left):
+    now_ms = 100 * DAY_MS
+    days = [DailySize(now_ms - age * DAY_MS, 0, 0, used) for age, used in used_by_age.items()]
+    assert forecast_space(days, now_ms, 400, 700).days_until_full == days_left
+    assert forecast_space([DailySize(now_ms - 1000, 0, 0, 0)], now_ms, 400, 700) is None

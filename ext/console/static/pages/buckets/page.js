@@ -34,7 +34,9 @@ export async function render({ signal }) {
     description: buckets?.length > 0 && summary(buckets),
     actions: [!may("admin:ListAllBuckets") && open(), create()],
   });
-  if (buckets?.length) return [header, bucketTable(buckets, publicNames), h("p.hint", BADGE_SCOPE)];
+  const isPartial = !may("admin:ListPublicBuckets") && buckets?.length > MOST_ASKED;
+  const hint = h("p.hint", BADGE_SCOPE, isPartial && ` Only the first ${MOST_ASKED} are checked.`);
+  if (buckets?.length) return [header, bucketTable(buckets, publicNames), hint];
   const empty = buckets
     ? {
         title: "There are no buckets yet",

@@ -7,6 +7,7 @@ import { may } from "../../lib/session.js";
 import { card, stat } from "../../ui/layout.js";
 import { live } from "../../ui/states.js";
 import { growthCard } from "../overview/growth.js";
+import { directoriesCard } from "./directories.js";
 
 const POLL_SECONDS = 10;
 
@@ -15,16 +16,18 @@ export function usageTab(bucket, signal) {
   const load = () => api.get("/buckets/usage", { bucket }, { signal });
   return [
     live(signal, load, draw, { seconds: POLL_SECONDS }),
+    directoriesCard(bucket, signal),
     may("admin:GetGrowth") && growthCard(signal, bucket),
   ];
 }
 
 function draw([usage]) {
   const figure = (label, value, detail) => card({}, stat(label, value, h("p.muted.small", detail)));
+  const quota = usage.quota_bytes ? `a quota of ${formatBytes(usage.quota_bytes)}` : "quotas";
   return h(
     "div.columns",
     { style: { "--column": "10rem" } },
-    figure("Size", formatBytes(usage.bytes), "of all versions"),
+    figure("Size", formatBytes(usage.counted_bytes), `as counted for ${quota}`),
     usage.tiered_bytes > 0 &&
       figure("On tiers", formatBytes(usage.tiered_bytes), "moved by lifecycle rules"),
     figure("Objects", formatCount(usage.objects), "that are not deleted"),

@@ -1,4 +1,4 @@
-// Shows the records of `GET /feed`: log events, admin operations and S3 requests.
+// Shows the records of `GET /feed` and `GET /history`.
 
 import { h } from "../../lib/dom.js";
 import {
@@ -7,6 +7,7 @@ import {
   formatDay,
   formatLatency,
   formatTime,
+  plural,
 } from "../../lib/format.js";
 import { copyButton } from "../../ui/button.js";
 import { openDialog } from "../../ui/dialog.js";
@@ -48,6 +49,19 @@ function summarize(record) {
     const { level, event, fields } = record;
     return { tone: LEVEL_TONES[level], mark: level, title: event, detail: describeFields(fields) };
   }
+  if (record.kind === "lost") {
+    const title = `${plural(record.records, "record")} could not be kept`;
+    return { tone: "warning", mark: "lost", title, detail: "They may have matched." };
+  }
+  if (record.kind === "deletion") {
+    const detail = [
+      record.remote ? `by ${nameCaller(record)}` : "by a lifecycle rule",
+      record.version_id && "one version",
+      record.remote && record.operation,
+    ];
+    const title = `${record.bucket}/${keyLabel(record.key)}`;
+    return { tone: "info", mark: "deleted", title, detail: detail.filter(Boolean).join(" · ") };
+  }
   const tone = record.status >= 500 ? "danger" : record.status >= 400 ? "warning" : "ok";
   if (record.kind === "admin") {
     const request = describeRequest(record.request);
@@ -62,9 +76,10 @@ function summarize(record) {
   const detail = [
     [record.bucket, record.key && keyLabel(record.key)].filter(Boolean).join("/"),
     record.code,
-    record.user ?? record.account ?? "anonymous",
+    record.claimed_key ? `claims the key ${keyLabel(record.claimed_key)}` : nameCaller(record),
     bytes && formatBytes(bytes),
     formatLatency(record.seconds),
+    record.reason && keyLabel(record.reason),
   ];
   return {
     tone,
@@ -72,6 +87,15 @@ function summarize(record) {
     title: record.operation,
     detail: detail.filter(Boolean).join(" · "),
   };
+}
+
+function nameCaller({ user, account }) {
+  return user ?? account ?? "anonymous";
+}
+
+function describeWait({ cause, seconds, drive, node_name: node }) {
+  const what = drive ? `drive ${drive.slice(0, 8)} of ${node}` : cause;
+  return h("div", `${formatLatency(seconds)} for ${cause === "client" ? "the client" : what}`);
 }
 
 // The reason is what an operator looks for, so it comes first.
@@ -89,7 +113,7 @@ function describeRequest(json) {
 }
 
 function showRecord(record, title) {
-  const { fields, time, ...others } = record;
+  const { fields, time, reason, waits, ...others } = record;
   const row = ([name, value]) => [
     name.replaceAll("_", " "),
     h("span.record-value.mono", asText(value)),
@@ -97,16 +121,21 @@ function showRecord(record, title) {
   openDialog({
     title,
     kind: "drawer",
-    body: facts([
-      ["time", [formatTime(new Date(time)), h("span.hint.mono", time)]],
-      ...present({ ...others, ...fields }).map(row),
-    ]),
+    body: h(
+      "div",
+      { role: "group", "aria-label": "Fields", tabindex: 0 },
+      facts([
+        ["time", [formatTime(new Date(time)), h("span.hint.mono", time)]],
+        waits?.length > 0 && ["waited", waits.map(describeWait)],
+        ...present({ reason, ...others, ...fields }).map(row),
+      ]),
+    ), // it may scroll
     footer: copyButton(JSON.stringify(record), { label: "Copy as JSON" }),
   });
 }
 
 function present(fields) {
-  return Object.entries(fields).filter(([, value]) => value !== null && value !== "");
+  return Object.entries(fields).filter(([, value]) => value != null && value !== "");
 }
 
 function asText(value) {

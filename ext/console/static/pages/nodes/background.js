@@ -24,6 +24,7 @@ import { keyText } from "../objects/names.js";
 import { lostKeysBanner } from "./lost-keys.js";
 import { change } from "./plan-dialog.js";
 import { fullName, isUnderRepair } from "./snapshot.js";
+import { showVerdict } from "./verdict.js";
 
 /** Returns the card with the drives that are being rebuilt or repaired. */
 export function repairCard({ status, drives }) {
@@ -95,6 +96,7 @@ export function scrubCard({ status: { scrub, background, tiers }, drives }) {
         background.paused && badge("warning", "Paused"),
         may("admin:SetScrubWindow") &&
           button("Window…", { kind: "small", onclick: () => setWindow(background.scrub_window) }),
+        may("admin:GetScrubVerdict") && button("Verdict", { kind: "small", onclick: showVerdict }),
         may("admin:StartScrub") &&
           button("Scrub now", { icon: "refresh", kind: "small", onclick: start }),
       ],

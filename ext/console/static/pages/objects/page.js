@@ -15,16 +15,19 @@ import { emptyState, errorState } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
 import { hiddenText, timeAgo } from "../../ui/text.js";
 import { bucketHeader } from "../buckets/header.js";
+import { historyLink } from "../logs/history.js";
 import { openDetails } from "./details.js";
 import { downloadArchive, downloadObject } from "./download.js";
 import { acceptDrops, pickFiles } from "./files.js";
 import { listObjects, listWithDeleted } from "./listing.js";
 import { keyLabel, keyText, requireNoDots } from "./names.js";
 import { checkNullVersion } from "./null-version.js";
+import { pathSteps } from "./path.js";
 import { iconFor } from "./preview.js";
 import { openRelocation } from "./relocation-dialog.js";
 import { confirmRemoval } from "./removal.js";
 import { openRewind } from "./rewind.js";
+import { findBelow } from "./search.js";
 import { openShareDialog } from "./share.js";
 import { KEY_ORDER, listSorted, MOST_SORTED, ORDERS, sortableColumn, sortMenu } from "./sorting.js";
 import { enqueueUploads, uploadEvents } from "./uploads.js";
@@ -32,10 +35,15 @@ import { enqueueUploads, uploadEvents } from "./uploads.js";
 const PAGE_SIZE = 100;
 const UPLOAD_RELOAD_MS = 700;
 
-/** Renders the page. The query has the `prefix`, `find`, `deleted`, `sort`, and an open `key`. */
+/** Renders the page. The query has the `prefix`, `find`, `below`, `deleted`, `sort`, and an open `key`. */
 export async function render({ params: { bucket }, query, signal }) {
   const directory = new Directory(bucket, query, signal);
-  const [header] = await Promise.all([bucketHeader(bucket, "objects", signal), directory.load()]);
+  const loading = directory.load();
+  // A search of all directories may take long, and shows its own progress and errors.
+  const [header] = await Promise.all([
+    bucketHeader(bucket, "objects", signal),
+    !directory.isSearching && loading,
+  ]);
   if (query.key) setTimeout(() => signal.aborted || directory.open(query.key));
   return [header, directory.element];
 }
@@ -49,20 +57,30 @@ class Directory {
   #content = h("div.stack");
   #selection = h("div.selection", { hidden: true });
 
-  constructor(bucket, { prefix = "", find = "", deleted, sort }, signal) {
+  constructor(bucket, { prefix = "", find = "", below, deleted, sort }, signal) {
     // In an address that was written by hand, what follows the last slash is the beginning of a name.
     const end = prefix.lastIndexOf("/") + 1;
     [prefix, find] = [prefix.slice(0, end), prefix.slice(end) + find];
     Object.assign(this, { bucket, prefix, find, signal, showsDeleted: Boolean(deleted) });
+    this.findsBelow = Boolean(below);
     this.order = Object.hasOwn(ORDERS, sort) ? sort : KEY_ORDER;
     this.element = h(
       "div.stack.directory",
-      h("div.row.spread", this.#path(), this.#actions()),
+      h(
+        "div.row.spread",
+        pathSteps(bucket, prefix, (one) => this.#link({ prefix: one })),
+        this.#actions(),
+      ),
       h("div", this.#filters(), this.#selection),
       this.#content,
     );
     acceptDrops(signal, keyText(`${bucket}/${prefix}`), (files) => this.#upload(files));
     this.#reloadAfterUploads();
+  }
+
+  /** Whether the entries are the matches in all directories below. */
+  get isSearching() {
+    return this.findsBelow && this.find !== "";
   }
 
   /** Reads and shows the current page. With `isTurn`, a sorted directory is not read again. */
@@ -75,7 +93,8 @@ class Directory {
       this.#page = await this.#readPage(signal);
     } catch (error) {
       if (signal.aborted) return;
-      if (error.code === "NoSuchBucket" && !this.element.isConnected) throw error;
+      if (error.code === "NoSuchBucket" && !this.element.isConnected && !this.isSearching)
+        throw error;
       this.#select([]);
       return fill(
         this.#content,
@@ -85,16 +104,21 @@ class Directory {
         ),
       );
     }
+    this.#show(() => this.#pager());
+  }
+
+  #show(footer) {
     // An empty object that is named like the directory only keeps the directory in existence.
     const isShown = ({ key, size }) => key !== this.prefix || size > 0;
     this.#page.entries = this.#page.entries.filter(isShown);
-    fill(this.#content, this.#partialNote(), this.#table(), this.#pager());
+    fill(this.#content, this.#partialNote(), this.#table(), footer());
     this.#select(this.#page.entries.map(({ key }) => key).filter((key) => this.#selected.has(key)));
   }
 
   async #readPage(signal) {
     const list = this.showsDeleted ? listWithDeleted : listObjects;
     const cursor = this.#cursors.at(-1);
+    if (this.isSearching) return this.#search(cursor, signal);
     const query = { bucket: this.bucket, prefix: this.prefix + this.find, delimiter: "/", signal };
     if (this.order === KEY_ORDER) return list({ ...query, limit: PAGE_SIZE, cursor });
     const { entries } = (this.#sorted ??= await listSorted(list, query, this.order));
@@ -102,9 +126,30 @@ class Directory {
     return { entries: entries.slice(start, end), next: end < entries.length ? end : null };
   }
 
+  // The table is drawn again only for new matches, so that its menus stay open meanwhile.
+  #search(cursor, signal) {
+    const { bucket, prefix, find: text, showsDeleted: withDeleted } = this;
+    let [isWanted, shown] = [true, 0];
+    const progress = h("p.muted.small", { role: "status" }, "Searching…");
+    const stop = button("Stop", { kind: "small", onclick: () => (isWanted = false) });
+    const footer = h("div.row.spread", progress, stop);
+    this.#select([]);
+    fill(this.#content, footer);
+    const query = { bucket, prefix, text, withDeleted, cursor, limit: PAGE_SIZE, signal };
+    return findBelow(query, ({ entries, scanned }) => {
+      progress.textContent = `Searching… ${plural(scanned, "key")} so far`;
+      if (entries.length > shown) {
+        [this.#page, shown] = [{ entries: [...entries] }, entries.length];
+        this.#show(() => footer);
+      }
+      return isWanted;
+    });
+  }
+
   #partialNote() {
     const text = `Only the first ${formatCount(MOST_SORTED)} names of this directory are sorted.`;
-    const advice = "Find names by their beginning to sort others.";
+    const advice =
+      "Find names by their beginning to sort others. Usage shows the largest objects of all.";
     return this.#sorted?.isPartial && banner("warning", h("p", `${text} ${advice}`));
   }
 
@@ -123,7 +168,8 @@ class Directory {
   }
 
   #remember(key) {
-    rememberQuery({ prefix: this.prefix, find: this.find, ...this.#view, key });
+    const below = this.findsBelow ? "1" : "";
+    rememberQuery({ prefix: this.prefix, find: this.find, below, ...this.#view, key });
   }
 
   // The part of the address that other directories inherit.
@@ -134,20 +180,6 @@ class Directory {
 
   #link(query) {
     return href(`/objects/${this.bucket}`, { ...this.#view, ...query });
-  }
-
-  #path() {
-    const segments = this.prefix.split("/").slice(0, -1);
-    const step = (label, depth) => {
-      const prefix = segments
-        .slice(0, depth)
-        .map((segment) => `${segment}/`)
-        .join("");
-      const current = depth === segments.length ? "location" : null;
-      return h("li", h("a", { href: this.#link({ prefix }), "aria-current": current }, label));
-    };
-    const labels = [[icon("bucket"), " ", this.bucket], ...segments.map(keyText)];
-    return h("nav.path", { "aria-label": "Directory" }, h("ol", labels.map(step)));
   }
 
   #actions() {
@@ -165,6 +197,16 @@ class Directory {
             label: "Download as ZIP",
             icon: "download",
             onclick: () => downloadArchive(bucket, prefix),
+          },
+          may("admin:ListBucketUsage") && {
+            label: "What takes the space",
+            icon: "overview",
+            onclick: () => navigate(`/buckets/${bucket}/usage`, { prefix }),
+          },
+          may("admin:GetHistory") && {
+            label: "Who deleted what",
+            icon: "logs",
+            onclick: () => (location.hash = historyLink(bucket, prefix)),
           },
           this.#rewindItem(prefix),
           { label: "Refresh", icon: "refresh", onclick: () => this.load() },
@@ -190,9 +232,19 @@ class Directory {
       this.showsDeleted = target.checked;
       restart();
     };
+    const label = () =>
+      this.findsBelow ? "Find keys that contain…" : "Find names that begin with…";
+    const search = searchField(label(), { value: this.find, oninput });
+    const onScopeChange = ({ target }) => {
+      this.findsBelow = target.checked;
+      const input = search.querySelector("input");
+      input.placeholder = input.ariaLabel = label();
+      restart();
+    };
     return h(
       "div.row.spread",
-      searchField("Find names that begin with…", { value: this.find, oninput }),
+      search,
+      checkbox("In all directories below", { checked: this.findsBelow, onchange: onScopeChange }),
       checkbox("Show deleted objects", { checked: this.showsDeleted, onchange }),
       sortMenu((order) => this.#sortBy(order)),
     );
@@ -203,7 +255,10 @@ class Directory {
     const selectAll = ({ target }) =>
       this.#select(target.checked ? entries.map(({ key }) => key) : []);
     const all = h("input", { type: "checkbox", "aria-label": "Select all", onchange: selectAll });
-    const sortable = (title) => sortableColumn(title, this.order, (order) => this.#sortBy(order));
+    const sortable = (title) =>
+      this.isSearching
+        ? { title }
+        : sortableColumn(title, this.order, (order) => this.#sortBy(order));
     return table({
       label: "Objects",
       rows: entries,
@@ -232,8 +287,14 @@ class Directory {
   }
 
   #emptyState() {
+    if (this.isSearching) {
+      const title = this.#page.next ? "The search was stopped" : "No more keys match";
+      const link = h("a", { href: historyLink(this.bucket, this.prefix) }, "See what was deleted");
+      return emptyState({ icon: "search", title, action: may("admin:GetHistory") && link });
+    }
     if (this.find || this.#cursors.length > 1) {
-      const text = "The search compares the beginning of names, and is case-sensitive.";
+      const text =
+        "This compares the beginning of the names in this directory, and is case-sensitive.";
       return emptyState({ icon: "search", title: "No more names match", text });
     }
     return emptyState({

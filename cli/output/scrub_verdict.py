@@ -1,0 +1,48 @@
+"""Prints the verdict of a scrub."""
+
+from cli.output.console import paragraph, print_warning, table
+from cli.output.text import format_size, plural
+from cluster.admin.api.healing import ScrubReport
+from cluster.admin.api.scrub_verdict import ScrubVerdict
+
+_SHOWN_REPAIRS = 20
+_OUTCOMES = {
+    "scrubbing": "none yet, because the scrub is running",
+    "repairing": "none yet, because damage is being repaired",
+    "intact": "all data is intact",
+    "lost": "DATA IS LOST; `storectl heal status` says what you can do",
+    "incomplete": "no loss was found, but NOT ALL DATA WAS VERIFIED",
+}
+
+
+class JudgedScrub(ScrubReport, frozen=True):
+    """A scrub with its verdict, which is null if the node cannot give one now, or the caller may not ask for it."""
+
+    verdict: ScrubVerdict | None = None
+
+
+def print_verdict(verdict: ScrubVerdict) -> None:
+    """Prints what was verified, repaired and lost, and last the outcome."""
+    print()
+    shards = "" if verdict.verified_shards is None else f"{verdict.verified_shards:,} shards, "
+    size = (
+        "an unknown amount"
+        if verdict.verified_bytes is None
+        else format_size(verdict.verified_bytes)
+    )
+    paragraph(f"verified: {shards}{size} with parity and metadata")
+    least = "" if verdict.are_all_repaired_shown else "at least "
+    paragraph(f"repaired: {least}{plural(len(verdict.repaired), 'key')}")
+    if verdict.repaired:
+        shown = verdict.repaired[:_SHOWN_REPAIRS]
+        table(("bucket", "key"), [(one.bucket or "-", one.key or "(shared data)") for one in shown])
+        if len(shown) < len(verdict.repaired):
+            paragraph("and more, which --json lists")
+    lost = [(one.bucket, one.key, one.options) for one in verdict.lost]
+    lost += [(one.bucket, one.key, f"on tier {one.tier}") for one in verdict.lost_copies]
+    paragraph(f"lost: {plural(len(lost), 'object')}")
+    if lost:
+        table(("bucket", "key", "version"), lost)
+    for gap in verdict.gaps:
+        print_warning(gap)
+    paragraph(f"verdict: {_OUTCOMES[verdict.outcome]}")
