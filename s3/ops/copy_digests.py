@@ -3,7 +3,7 @@
 import hashlib
 import re
 
-from cluster.objects.model import Digest, Object, PartOutline
+from cluster.objects.model import Bucket, Digest, Object, PartOutline, Versioning
 from s3.objects.metadata import decode
 from s3.protocol.checksums import Algorithm
 
@@ -36,11 +36,15 @@ class CopyDigests:
         return self._algorithm, self._checksum.digest()
 
 
-async def find_md5(source: Object, start: int, stop: int) -> str:
+async def find_md5(bucket: Bucket, source: Object, start: int, stop: int) -> str:
     """Returns the MD5 of the bytes start..stop-1 if this store has computed it for a whole part, and otherwise "".
 
-    Reading verifies the bytes against digests that were taken together with that MD5 (I13).
+    Reading verifies the bytes against digests that were taken together with that MD5 (I13). Another store's ETag
+    need not be an MD5. A rewind and a shared copy keep such an ETag without `is_imported`, so the ETags of a bucket
+    that has ever had versions or shared bodies prove nothing.
     """
+    if bucket.versioning is not Versioning.UNVERSIONED or bucket.sharing is not None:
+        return ""
     version = source.version
     if version.is_imported or decode(version.attributes).encryption.algorithm:
         return ""

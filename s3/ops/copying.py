@@ -250,6 +250,7 @@ class _Copy:
     context: Context
     request: S3Request
     bucket: Bucket
+    source_bucket: Bucket
     original: Object
     meta: ObjectMeta
     secret: bytes = attrs.field(repr=False)
@@ -293,7 +294,7 @@ class _Copy:
         """Reads the source, and stores its bytes again."""
         source = self.original.version
         inherited = ALGORITHMS.get(decode(source.attributes).checksum, DEFAULT_ALGORITHM)
-        known_md5 = await find_md5(self.original, 0, source.size)
+        known_md5 = await find_md5(self.source_bucket, self.original, 0, source.size)
         hashers = CopyDigests(self.algorithm or inherited, known_md5)
 
         def summarize(_size: int) -> BodySummary:
@@ -340,6 +341,7 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
         context=context,
         request=request,
         bucket=bucket,
+        source_bucket=parsed.source_bucket,
         original=parsed.source,
         meta=meta,
         secret=secret,
@@ -445,7 +447,8 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
     start, stop = (0, size) if span is None else parse_copy_range(span, size)
     if stop - start > MAX_PUT_BYTES:
         raise S3Error("EntityTooLarge", ProposedSize=stop - start, MaxSizeAllowed=MAX_PUT_BYTES)
-    hashers = CopyDigests(ALGORITHMS.get(opened.checksum), await find_md5(original, start, stop))
+    known_md5 = await find_md5(parsed.source_bucket, original, start, stop)
+    hashers = CopyDigests(ALGORITHMS.get(opened.checksum), known_md5)
     default = default_hasher(opened)
     digests = hashers.digests if default is None else [*hashers.digests, default]
 

@@ -6,7 +6,7 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.api.search import DirectoryUsage, FindObjects, GetDirectoryUsage
 from ext.search.directories import DirectoryScan
 from ext.search.finding import find_objects
-from tests.ext.rewind.bucket import RewindableBucket
+from tests.support.s3.rewindable_bucket import RewindableBucket
 
 KEYS = [f"d{number % 3}/{number:04}/object" for number in range(1300)]
 

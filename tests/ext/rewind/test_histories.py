@@ -5,9 +5,9 @@ import random
 import pytest
 import trio
 
-from tests.ext.rewind.bucket import RewindableBucket
 from tests.support.objects.local_store import noise, open_store
 from tests.support.s3.keys import AES, MIB5, NAMED
+from tests.support.s3.rewindable_bucket import RewindableBucket
 
 KEYS = ["a", "a/1", "a/2", "a/2/", "b\x01 +%", "é/\n", "z"]
 HEADERS = [

@@ -19,11 +19,12 @@ from s3.errors import S3Error
 from s3.objects.lock import date_text
 from s3.policies.language import grants_of
 from s3.request import Identity
-from tests.ext.rewind.bucket import RewindableBucket
-from tests.support.objects.local_store import open_store
+from tests.support.objects.local_store import noise, open_store
+from tests.support.s3.client import etag
 from tests.support.s3.fake_objects import START_MS
 from tests.support.s3.keys import KEY, NAMED
 from tests.support.s3.lifecycle_rules import NEWER, OLD, document, expirer, rule
+from tests.support.s3.rewindable_bucket import RewindableBucket
 
 DAY_MS = 86_400_000
 TAGS = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
@@ -317,3 +318,18 @@ async def test_a_long_page_runs_once_for_all_its_requests(autojump_clock, nurser
     assert runs == [0, 50]
     await trio.sleep(200)
     assert not pages._pages
+
+
+async def test_a_copy_does_not_take_a_restored_foreign_etag_for_its_md5(tmp_path):
+    body = noise(100_000)
+    foreign = "ab" * 16
+    imported = {"x-amz-storectl-last-modified": date_text(START_MS), "x-amz-storectl-etag": foreign}
+    async with open_store(tmp_path) as local:
+        bucket = await RewindableBucket(local.store).create()
+        await bucket.ask("PUT", "k", body, imported)
+        to_ms = await bucket.mark()
+        await bucket.ask("PUT", "k", b"new")
+        await bucket.rewind(to_ms)
+        assert (await bucket.ask("HEAD", "k")).headers["etag"] == f'"{foreign}"'
+        copied = await bucket.ask("PUT", "copy", headers={"x-amz-copy-source": "bkt/k"})
+        assert copied.text("ETag") == etag(body)
