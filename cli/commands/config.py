@@ -83,7 +83,7 @@ def config_check(config_file: Path | None) -> None:
     """Validate the settings, and explain the first error."""
     refuse_remote("it reads the settings on this machine")
     try:
-        config = load_config(config_file, os.environ, {}, _warn_of_removed_setting)
+        config = load_config(config_file, os.environ, {})
         for unknown in find_unknown_variables(os.environ):
             print_warning(unknown.describe())
         _ = config.address
@@ -100,7 +100,3 @@ def config_check(config_file: Path | None) -> None:
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
     print("the configuration is valid")
-
-
-def _warn_of_removed_setting(name: str) -> None:
-    print_warning(f"the setting {name} no longer exists: delete it from the file")

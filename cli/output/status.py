@@ -237,7 +237,6 @@ def _describe_moves(moves: MoveInfo) -> str:
 
 
 def _describe_unknown(status: ClusterStatus) -> str:
-    # A node of version 1.3 does not say what it waits for.
     waits_for = status.waits_for or "all drives to answer and to catch up"
     return f"unknown, waiting for {waits_for}"
 

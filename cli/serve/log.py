@@ -110,7 +110,6 @@ _WARNINGS = frozenset(
         "GrpcListenerUnencrypted",
         "MinioBucketShadowed",
         "MinioVariablesIgnored",
-        "SettingRemoved",
         "VariableUnknown",
         "StateVariableTaken",
         "MinioSettingUnused",

@@ -98,13 +98,6 @@ class JoinFileDamaged(msgspec.Struct, frozen=True):
     )
 
 
-class SettingRemoved(msgspec.Struct, frozen=True):
-    """Event: the configuration file has a setting that no longer exists."""
-
-    setting: str
-    advice: str = "it has no effect: delete it from the configuration file"
-
-
 class LowMemory(msgspec.Struct, frozen=True):
     """Event: the node may use less memory than it needs under load."""
 
@@ -178,12 +171,8 @@ def start_node(
 def _load_settings(
     config_file: Path | None, flags: Mapping[str, Any], launch: Launch
 ) -> LiveConfig:
-    """Returns the reloadable settings, and warns of those that are unknown or no longer exist. Raises ConfigError."""
-    removed: set[str] = set()
-    settings = LiveConfig(
-        lambda: launch.adjust(load_config(config_file, os.environ, flags, removed.add))
-    )
-    _log_events(settings.current, *map(SettingRemoved, removed))
+    """Returns the reloadable settings, and warns of variables that are unknown. Raises ConfigError."""
+    settings = LiveConfig(lambda: launch.adjust(load_config(config_file, os.environ, flags)))
     _log_events(settings.current, *find_unknown_variables(os.environ))
     return settings
 

@@ -134,7 +134,6 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         last_path=status.last_path,
         set=None if drive.position is None else 0,
         position=drive.position.position if drive.position and len(held) < 2 else None,
-        has_fixed_position=False,
         state=state,
         reason=with_node_names(layout, status.reason) if state != "free" else "",
         votes=bool(held) and all(position.voting for position in held),

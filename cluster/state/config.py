@@ -9,7 +9,7 @@ import os
 import re
 import tomllib
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal, get_args, get_origin
 from urllib.parse import urlsplit
@@ -23,17 +23,15 @@ from cluster.state.locations import DriveLocation, is_url, parse_location
 
 OR_ANY_PORT = ",0"  # may follow the port of admin.listen
 ENVIRONMENT_PREFIX = "STORECTL_"
-# The previous release has accepted these without effect, so a file that still has one must not stop its node.
-_REMOVED_SETTINGS = frozenset({"healing.auto_replace"})
 _EXTENSION_TABLES = "ext"
 _MAX_RANGE = 1000  # the most names to which one pair of braces expands
 _MAX_NAMES = 10_000  # and all pairs of a pattern together
 BUFFERS_MIB = 64  # per process, unless the operator sets a budget for the node
 MIN_BUFFERS_MIB = 16  # a 4 MiB chunk with as much parity needs 8; a PUT and a GET must both fit
-# Name prefixes of the settings that a running node reloads on SIGHUP.
 _MAX_FILE_BYTES = 256 << 10
 # The time and the memory of tomllib grow with the square of the number of parts in a dotted key.
 _DEEP_KEY = re.compile(r"""(?:\.[ \t]*(?:[\w-]+|"(?:[^"\\\n]|\\.)*"|'[^'\n]*')[ \t]*){32}""")
+# Name prefixes of the settings that a running node reloads on SIGHUP.
 _RELOADABLE = (
     "audit.",
     "log.",
@@ -541,25 +539,16 @@ def _split_address(name: str, text: str) -> tuple[str, int]:
 
 
 def load_config(
-    path: Path | None,
-    environment: Mapping[str, str],
-    flags: Mapping[str, Any],
-    report_removed: Callable[[str], None] = lambda _name: None,
+    path: Path | None, environment: Mapping[str, str], flags: Mapping[str, Any]
 ) -> Config:
-    """Loads the settings, ignoring flags that are None. Raises a ConfigError that names the invalid setting.
-
-    `report_removed` is called with the name of each setting in the file that no longer exists.
-    """
+    """Loads the settings, ignoring flags that are None. Raises a ConfigError that names the invalid setting."""
     fields = {field.metadata["name"]: field for field in attrs.fields(Config)}
     values: dict[str, Any] = {}
     if path is not None:
         for name, value in _flatten(_read(path)).items():
-            if name in fields:
-                values[fields[name].name] = _convert(fields[name], value)
-            elif name in _REMOVED_SETTINGS:
-                report_removed(name)
-            else:
+            if name not in fields:
                 raise ConfigError(f"{path}: unknown setting {name}")
+            values[fields[name].name] = _convert(fields[name], value)
     for name, field in fields.items():
         text = environment.get(variable_of_setting(name))
         if text is not None:

@@ -63,17 +63,6 @@ def test_the_level_rises_without_a_lost_node():
     assert (layout.feature_level, layout.supported_level) == (NEXT_LEVEL, NEXT_LEVEL)
 
 
-@pytest.mark.e2e
-def test_a_removed_setting_causes_a_warning_but_does_not_stop_the_node(tmp_path):
-    file = tmp_path / "node.toml"
-    file.write_text("[healing]\nauto_replace = true\n")
-    with running_node(tmp_path / "node", drives=1, arguments=(f"--config={file}",)) as node:
-        node.wait_logged("healing.auto_replace")
-        checked = node.storectl("config", "check", target=("--config", str(file)))
-    assert checked.returncode == exits.OK
-    assert "healing.auto_replace no longer exists" in checked.stdout + checked.stderr
-
-
 def hash_files(node):
     """SQLite rebuilds its shared memory file whenever a database is opened, and NodeProcess removes the endpoint."""
     paths = [path for path in node.root.glob("*/**/*") if path.is_file()]

@@ -66,8 +66,6 @@ class DriveInfo(AdminResponse, frozen=True):
     scrub: ScrubProgress
     # The part of `used_bytes` that is free pages of its index. They return to the file system in the background.
     reclaimable_bytes: int | None = None
-    # Always false, because a drive may hold another position in each erasure set. Clients of version 1.3 read it.
-    has_fixed_position: bool = True
     # Why its disk must stay in the machine even without the drive; empty if no reason is known.
     removal_warning: str = ""
     device: str = ""  # the block device of its file system; empty if it is unknown

@@ -20,7 +20,7 @@ class PositionInfo(DriveLocation, frozen=True):
 
 
 class SetInfo(AdminResponse, frozen=True):
-    """The drives of all erasure sets together. Clients of version 1.3 need `set` and `is_used`."""
+    """The drives of all erasure sets together. The command of version 2.0 requires `set` and `is_used`."""
 
     set: int  # always 0
     code: str  # such as "4+2"

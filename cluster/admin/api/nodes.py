@@ -114,7 +114,7 @@ class RevokeNode(AdminRequest[NodeRevocation], frozen=True):
 class DegradedSet(AdminResponse, frozen=True):
     """The fault tolerance of the erasure sets while a node with failed drives is being retired."""
 
-    set_id: int  # always 0; clients of version 1.3 need it
+    set_id: int  # always 0; the command of version 2.0 requires it
     tolerates: int  # further losses until the rebuild ends; -1 if some writes fail
     tolerates_then: int  # further losses after it
 
@@ -162,7 +162,7 @@ class StopVerdict(AdminResponse, frozen=True, kw_only=True):
     ok: bool
     reason: str  # why not, or that they are down already
     is_permanent: bool  # the reason would hold even if all other nodes and drives were healthy
-    names: tuple[str, ...] = ()  # of all nodes that were checked; version 1.3 omits them
+    names: tuple[str, ...]  # of all nodes that were checked
 
 
 class MaintenanceState(StopVerdict, frozen=True):

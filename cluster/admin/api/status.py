@@ -44,7 +44,7 @@ class UnreadableCount(AdminResponse, frozen=True):
 class SetHealth(AdminResponse, frozen=True):
     """The health of the erasure sets together, as the weakest of them determines it."""
 
-    set: int  # always 0; clients of version 1.3 need it
+    set: int  # always 0; the command of version 2.0 requires it
     code: str
     drives: int
     voting: int

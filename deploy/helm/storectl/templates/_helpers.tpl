@@ -5,34 +5,21 @@
 {{- .Values.fullnameOverride | default $full | trunc 52 | trimSuffix "-" -}}
 {{- end }}
 
-{{/*
-After `helm upgrade --reuse-values`, the values that version 1.2 did not have are absent. So the templates read them as
-(.Values.table).key, and repeat their defaults. This one is empty if a switch that is on by default has been turned off.
-*/}}
-{{- define "storectl.isOn" -}}
-{{- if ne (toString (first .)) "false" }}true{{ end -}}
-{{- end }}
-
-{{/* Not empty if the pods that the store needs are kept on their machines. */}}
-{{- define "storectl.hasBudgets" -}}
-{{ include "storectl.isOn" (list (.Values.podDisruptionBudget).enabled) }}
-{{- end }}
-
 {{/* Not empty if the nodes decide which pods may be evicted. A single node on MinIO's claim never may. */}}
 {{- define "storectl.hasGuard" -}}
-{{- if not (.Values.persistence).existingClaim }}{{ include "storectl.hasBudgets" . }}{{ end -}}
+{{- if and .Values.podDisruptionBudget.enabled (not .Values.persistence.existingClaim) }}true{{ end -}}
 {{- end }}
 
 {{/* The label of the machines from which the nodes take their zones, if they do. */}}
 {{- define "storectl.zoneLabel" -}}
-{{- if and (include "storectl.isOn" (list (.Values.zones).enabled)) (gt (int .Values.replicas) 1) -}}
-{{ (.Values.zones).label | default "topology.kubernetes.io/zone" }}
+{{- if and .Values.zones.enabled (gt (int .Values.replicas) 1) -}}
+{{ .Values.zones.label }}
 {{- end -}}
 {{- end }}
 
 {{- define "storectl.serviceAccount" -}}
-{{- if include "storectl.isOn" (list (.Values.serviceAccount).create) -}}
-{{ (.Values.serviceAccount).name | default (include "storectl.name" .) }}
+{{- if .Values.serviceAccount.create -}}
+{{ .Values.serviceAccount.name | default (include "storectl.name" .) }}
 {{- else -}}
 {{ .Values.serviceAccount.name | default "default" }}
 {{- end -}}

@@ -10,7 +10,7 @@ data:
   store.yaml: {{ .Values.declaration | quote }}
   idle: {{ .Values.idle | default list | join " " | quote }}
   # Whether a deleted pod stays for as long as the store needs it. A pod that is waiting already follows a change.
-  guard: {{ include "storectl.hasBudgets" . | empty | ternary "off" "on" | quote }}
+  guard: {{ .Values.podDisruptionBudget.enabled | ternary "on" "off" | quote }}
 ---
 # A container reads these at each of its starts. So corrected settings also reach the pods that keep failing, for which
 # a rolling update would wait.

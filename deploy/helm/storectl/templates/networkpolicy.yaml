@@ -1,4 +1,4 @@
-{{- if (.Values.networkPolicy).enabled }}
+{{- if .Values.networkPolicy.enabled }}
 # Policies add up, so another one can open the admin listener to Prometheus or to an ingress controller.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

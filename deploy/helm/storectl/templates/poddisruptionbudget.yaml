@@ -1,4 +1,4 @@
-{{- if include "storectl.hasBudgets" . }}
+{{- if .Values.podDisruptionBudget.enabled }}
 # The nodes set the label storectl/evictable while the store can spare a pod (ADR 114). Every new pod starts here.
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,15 +1,15 @@
 {{- $name := include "storectl.name" . }}
 {{- $accountName := include "storectl.serviceAccount" . }}
 {{- $account := dict "kind" "ServiceAccount" "name" $accountName "namespace" .Release.Namespace }}
-{{- if include "storectl.isOn" (list (.Values.serviceAccount).create) }}
+{{- if .Values.serviceAccount.create }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $account.name | quote }}
   labels: {{- include "storectl.labels" . | nindent 4 }}
-  annotations: {{- (.Values.serviceAccount).annotations | default dict | toYaml | nindent 4 }}
+  annotations: {{- .Values.serviceAccount.annotations | default dict | toYaml | nindent 4 }}
 {{- end }}
-{{- $hasToken := or (include "storectl.hasBudgets" .) (include "storectl.zoneLabel" .) }}
+{{- $hasToken := or .Values.podDisruptionBudget.enabled (include "storectl.zoneLabel" .) }}
 {{- if ne $account.name "default" }}
 ---
 # Kubernetes' role `admin` must hold all these rights, or the administrator of a namespace could not grant them.
@@ -21,7 +21,7 @@ metadata:
 rules:
   # This rule outlasts the guard, because the former pods learn from the ConfigMap that it has been turned off.
   - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}]}
-  {{- if include "storectl.hasBudgets" . }}
+  {{- if .Values.podDisruptionBudget.enabled }}
   # The guard reads this. A pod of the chart 2.0.0rc1 needs it in order to stop, even if it runs no guard.
   - {apiGroups: [apps], resources: [statefulsets/scale], verbs: [get], resourceNames: [{{ $name }}]}
   # A deleted pod finds out whether it is being updated or uninstalled, and says why it stays.
@@ -55,7 +55,7 @@ subjects: [{{ toJson $account }}]
 {{- else if $hasToken }}
 {{- fail "serviceAccount.name must name an account of its own, because it gets rights to the pods of the store" }}
 {{- end }}
-{{- if and (include "storectl.zoneLabel" .) (.Values.zones).clusterRole }}
+{{- if and (include "storectl.zoneLabel" .) .Values.zones.clusterRole }}
 {{- $role := printf "storectl:%s:%s" .Release.Namespace $name | quote }}
 ---
 # Before Kubernetes 1.35, only the API server can tell a pod the labels of its machine.

@@ -1,7 +1,7 @@
 {{- $name := include "storectl.name" . }}
 {{- $scheme := include "storectl.scheme" . | upper }}
 {{- $drives := untilStep 1 (add1 .Values.drives.count | int) 1 }}
-{{- $claim := (.Values.persistence).existingClaim }}
+{{- $claim := .Values.persistence.existingClaim }}
 {{- $settings := dict "node.listen" ":9000" "admin.listen" ":9001" "admin.metrics_public" .Values.metrics.public }}
 {{- if not $claim }}
 {{- $_ := set $settings "node.drives" (printf "/drives/{1...%d}" (len $drives)) }}
@@ -69,9 +69,9 @@ spec:
     spec:
       {{- include "storectl.pod" . | nindent 6 }}
       serviceAccountName: {{ include "storectl.serviceAccount" . | quote }}
-      {{- $usesApi := or (include "storectl.hasBudgets" .) (include "storectl.zoneLabel" .) }}
+      {{- $usesApi := or .Values.podDisruptionBudget.enabled (include "storectl.zoneLabel" .) }}
       automountServiceAccountToken: {{ $usesApi | empty | not }}
-      {{- if include "storectl.hasBudgets" . }}
+      {{- if .Values.podDisruptionBudget.enabled }}
       # Kubernetes has no unlimited grace period, so this is ten years. Only a pod that the store needs stays for long.
       terminationGracePeriodSeconds: 315360000
       {{- else }}
@@ -196,7 +196,7 @@ spec:
             - {name: tmp, mountPath: /tmp}
             - {name: state, mountPath: /state}
             {{- if $claim }}
-            - {name: data, mountPath: /data, subPath: {{ .Values.persistence.subPath | default "" | quote }}}
+            - {name: data, mountPath: /data, subPath: {{ .Values.persistence.subPath | quote }}}
             {{- else }}
             {{- range $drives }}
             - {name: drive{{ . }}, mountPath: /drives/{{ . }}}
@@ -240,9 +240,9 @@ spec:
               - secret:
                   name: {{ .Values.secrets.root | quote }}
                   items:
-                    - key: {{ (.Values.secrets.rootKeys).accessKey | default "root-access-key" | quote }}
+                    - key: {{ .Values.secrets.rootKeys.accessKey | quote }}
                       path: root-access-key
-                    - key: {{ (.Values.secrets.rootKeys).secretKey | default "root-secret-key" | quote }}
+                    - key: {{ .Values.secrets.rootKeys.secretKey | quote }}
                       path: root-secret-key
               {{- with .Values.secrets.tls }}
               - secret:
