@@ -37,8 +37,8 @@ def check_formed_level(formed_level: int) -> None:
     if formed_level < OLDEST_FORMED_LEVEL:
         raise FeatureLevelError(
             f"this store was formed by storectl 1.0 or 1.1, and storectl {__version__} cannot open it. Run it with "
-            "storectl 1.3, and move it to a new store: its configuration with `storectl export` and `storectl apply`, "
-            "and its objects with `storectl migrate`. No data was changed"
+            "storectl 1.3 (commit 352f161f), and move it to a new store: its configuration with `storectl export` and "
+            "`storectl apply`, and its objects with `storectl migrate`. No data was changed"
         )
 
 
@@ -50,6 +50,6 @@ def check_upgraded(level: int) -> None:
     if level < OLDEST_LEVEL:
         raise FeatureLevelError(
             f"this store is at feature level {level}, but storectl {__version__} needs level {OLDEST_LEVEL}. Install "
-            "storectl 1.3 on all nodes, and run `storectl cluster upgrade`. If that was done while this node was "
-            "away, start it once with storectl 1.3. No data was changed"
+            "storectl 1.3 (commit 352f161f) on all nodes, and run `storectl cluster upgrade`. If that was done while "
+            "this node was away, start it once with storectl 1.3. No data was changed"
         )
