@@ -1,18 +1,19 @@
 """Records the formats of the highest feature level, and stores that have them, in tests/upgrade/frozen.
 
 Run `python -m tests.upgrade.freeze`, but only while that level is not released (docs/formats/changes.md).
+`python -m tests.upgrade.freeze COMMIT` records only the stores of a release that has raised no level.
 """
 
 import subprocess
 import sys
 import tarfile
 import tempfile
-from collections.abc import Callable
 from pathlib import Path
 
 from cluster.layout.levels import SUPPORTED_LEVEL
 from tests.support.checkout import ROOT
 from tests.support.upgrade.frozen_stores import FROZEN
+from tests.support.upgrade.release import check_out_release
 from tests.support.upgrade.sample_store import make_sample_store
 from tests.support.upgrade.sample_volume import make_sample_volume
 
@@ -47,22 +48,30 @@ def _pack(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
     return entry
 
 
-def _write_archive(name: str, make_store: Callable[[Path], list[Path]]) -> None:
+def _write_stores(name: str, source: Path | None) -> None:
+    for suffix, make_store in ("", make_sample_store), ("-volume", make_sample_volume):
+        with tempfile.TemporaryDirectory(prefix="storectl-") as directory:
+            paths = make_store(Path(directory), source)
+            with tarfile.open(FROZEN / f"{name}{suffix}.tar.xz", "w:xz") as archive:
+                for path in paths:
+                    archive.add(path, path.name, filter=_pack)
+
+
+def freeze_release(commit: str) -> None:
     with tempfile.TemporaryDirectory(prefix="storectl-") as directory:
-        paths = make_store(Path(directory))
-        with tarfile.open(FROZEN / f"{name}.tar.xz", "w:xz") as archive:
-            for path in paths:
-                archive.add(path, path.name, filter=_pack)
+        _write_stores(f"release-{commit}", check_out_release(Path(directory), commit))
 
 
-def freeze() -> None:
+def freeze_level() -> None:
     added = find_current_formats().difference(*map(read_formats, range(1, SUPPORTED_LEVEL)))
     added -= read_formats_without_level()
     name = f"level-{SUPPORTED_LEVEL}"
     (FROZEN / f"{name}.txt").write_text("".join(f"{line}\n" for line in sorted(added)))
-    _write_archive(name, make_sample_store)
-    _write_archive(f"{name}-volume", make_sample_volume)
+    _write_stores(name, None)
 
 
 if __name__ == "__main__":
-    freeze()
+    if len(sys.argv) > 1:
+        freeze_release(sys.argv[1])
+    else:
+        freeze_level()

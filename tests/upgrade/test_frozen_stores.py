@@ -8,8 +8,11 @@ from botocore.exceptions import ClientError
 
 from cluster.layout.levels import OLDEST_LEVEL, SUPPORTED_LEVEL
 from tests.support.upgrade.frozen_stores import assert_unchanged, running_frozen_store
+from tests.support.upgrade.release import LAST_RELEASE
 from tests.support.upgrade.sample_store import (
+    ACCESS_LOG,
     CONTENTS,
+    LOGGED,
     USER_KEYS,
     connect_s3,
     describe_store,
@@ -19,7 +22,7 @@ from tests.support.upgrade.sample_store import (
 
 # The feature level of each store. Version 1.3 has made the upgraded one from the store of level 3.
 LEVELS = {f"level-{level}": level for level in range(OLDEST_LEVEL, SUPPORTED_LEVEL + 1)}
-LEVELS["level-3-upgraded"] = 4
+LEVELS |= {"level-3-upgraded": 4, f"release-{LAST_RELEASE}": 4}
 pytestmark = [pytest.mark.e2e, pytest.mark.parametrize("store", LEVELS)]
 
 
@@ -44,6 +47,8 @@ def test_a_frozen_store_can_be_read_and_changed(tmp_path, store):
         assert receive_event(node)["s3"]["object"]["key"] == "pending"
         assert_unchanged(json.loads((tmp_path / CONTENTS).read_text()), describe_store(node))
         assert node.status()["feature_level"] == LEVELS[store]
+        if not store.startswith(("level-3", "level-4")):  # these have no access log
+            assert s3.get_bucket_logging(Bucket=LOGGED)["LoggingEnabled"] == ACCESS_LOG
 
         with connect_s3(node, USER_KEYS) as ann:
             assert ann.get_object(Bucket="plain", Key="empty")["Body"].read() == b""

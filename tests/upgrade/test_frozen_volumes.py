@@ -11,15 +11,18 @@ from tests.support.migrate.stores import connect
 from tests.support.minio.importing import ImportingServer
 from tests.support.minio.volumes import contents, drives_in
 from tests.support.upgrade.frozen_stores import assert_unchanged, unpack_frozen
+from tests.support.upgrade.release import LAST_RELEASE
 from tests.support.upgrade.sample_store import CONTENTS
 from tests.support.upgrade.sample_volume import FIRST_VOLUME_LEVEL
 
 pytestmark = pytest.mark.e2e
+STORES = [f"level-{level}" for level in range(FIRST_VOLUME_LEVEL, SUPPORTED_LEVEL + 1)]
+STORES.append(f"release-{LAST_RELEASE}")
 
 
-@pytest.mark.parametrize("level", range(FIRST_VOLUME_LEVEL, SUPPORTED_LEVEL + 1))
-def test_a_frozen_volume_is_served_from_its_journal(tmp_path, level):
-    unpack_frozen(f"level-{level}-volume", tmp_path)
+@pytest.mark.parametrize("store", STORES)
+def test_a_frozen_volume_is_served_from_its_journal(tmp_path, store):
+    unpack_frozen(f"{store}-volume", tmp_path)
     (index,) = tmp_path.rglob(INDEX_FILE)
     index.unlink()
     server = ImportingServer(drives_in(tmp_path))

@@ -22,8 +22,9 @@ def unpack_frozen_store(root, name):
 
 
 @contextlib.contextmanager
-def running_frozen_store(root, name, *, without_drive=None):
+def running_frozen_store(root, name, *, without_drive=None, source=None):
     node = unpack_frozen_store(root, name)
+    node.source = source
     if without_drive is not None:
         shutil.rmtree(node.drive(without_drive))
     try:

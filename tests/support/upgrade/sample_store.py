@@ -23,7 +23,7 @@ from cluster.state.durable_files import write_private
 from ext.notifications.api import AddTarget, ListTargets, TargetSettings
 from s3.objects.imports import IMPORTED_TIME, IMPORTED_VERSION
 from tests.support.e2e.client import Client
-from tests.support.e2e.cluster import ClusterOfProcesses, free_port
+from tests.support.e2e.cluster import ClusterOfProcesses, Place, free_port
 from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.identity.clients import aws_client, policy_of, trusting
@@ -34,6 +34,11 @@ ROOT_KEYS, USER_KEYS = ("AKSAMPLE", "the-secret-of-root"), ("AKANN", "the-secret
 CONTENTS = "contents.json"  # the result of `describe_store` when the store was made
 INDEXES = "indexes"  # the directory of external indexes
 NOWHERE = "http://127.0.0.1:1"
+LOGGED = (
+    "logged"  # a bucket with an access log. It is not described, because that would change the log.
+)
+ACCESS_LOG = {"TargetBucket": "logs", "TargetPrefix": "logged/"}
+_LISTED = ("account", "user", "group", "role", "policy", "encryption-key", "tier", "token", "oidc")
 _SETTINGS = ("versioning", "policy", "cors", "tagging", "encryption", "lifecycle_configuration", "website",
              "notification_configuration", "replication", "logging", "acl")  # fmt: skip
 # The time is taken from the listing, because the header Last-Modified is never later than the server's clock.
@@ -50,15 +55,16 @@ def sample_node(root: Path, *arguments: str) -> NodeProcess:
     return NodeProcess(root, drives, *ROOT_KEYS, arguments, settings, locations=())
 
 
-def connect_s3(node: NodeProcess, keys: tuple[str, str] = ROOT_KEYS):
+def connect_s3(node: NodeProcess, keys: tuple[str, str] | None = None):
     """Returns a client that does not retry, for use in a `with` statement."""
-    return contextlib.closing(aws_client("s3", node, *keys))
+    return contextlib.closing(aws_client("s3", node, *(keys or (node.access_key, node.secret_key))))
 
 
 def point_at_itself(node: NodeProcess) -> None:
     """Makes the node the remote of its own tier. Its port differs at every start."""
     settings = RemoteSettings(url=node.endpoint, access_key=node.access_key)
-    call_node(node.state, AddRemote("itself", settings, node.secret_key, replace=True, force=True))
+    force = True if node.source is None else msgspec.UNSET  # earlier releases have no such field
+    call_node(node.state, AddRemote("itself", settings, node.secret_key, replace=True, force=force))
 
 
 def point_webhook_at(node: NodeProcess, url: str) -> None:
@@ -69,8 +75,11 @@ def pattern(size: int) -> bytes:
     return (random.Random(size).randbytes(251) * (size // 251 + 1))[:size]
 
 
-def make_sample_store(root: Path) -> list[Path]:
-    """Makes the store in an empty directory, stops it, and returns its directories and CONTENTS."""
+def make_sample_store(root: Path, source: Path | None) -> list[Path]:
+    """Makes the store in an empty directory, stops it, and returns its directories and CONTENTS.
+
+    `source` is the checkout whose node writes it, or None for this one.
+    """
     drives = [root / f"drive{number}" for number in (1, 2, 3, 4)]
     for directory in *drives, root / INDEXES:
         directory.mkdir()
@@ -78,12 +87,15 @@ def make_sample_store(root: Path) -> list[Path]:
     node = sample_node(
         root, "--erasure=3+1", f"--peer-listen=127.0.0.1:{peer_port}", "--bootstrap=1"
     )
+    node.source = source
     node.start()
     try:
-        _revoke_a_node(ClusterOfProcesses([node], [peer_port]))
+        _revoke_a_node(ClusterOfProcesses([node], [peer_port], lambda _: Place(source=source)))
         run(node, "drive", "move-index", str(drives[1]), "--force", "--yes")
+        _add_access_log(node)
         _add_disk_errors(node)
         _add_identities(node)
+        _add_providers(node)
         with connect_s3(node) as s3:
             _add_objects(node, s3)
             _add_versions(s3)
@@ -111,6 +123,15 @@ def _revoke_a_node(cluster: ClusterOfProcesses) -> None:
     )
     run(node, "node", "revoke", number, "--yes")
     block_until(lambda: node.storectl("node", "remove", number, "--yes").returncode == 0)
+
+
+def _add_access_log(node: NodeProcess) -> None:
+    """Its records are stored when the node stops."""
+    with connect_s3(node) as s3:
+        for bucket in LOGGED, ACCESS_LOG["TargetBucket"]:
+            s3.create_bucket(Bucket=bucket)
+        s3.put_bucket_logging(Bucket=LOGGED, BucketLoggingStatus={"LoggingEnabled": ACCESS_LOG})
+        s3.put_object(Bucket=LOGGED, Key="key", Body=b"")
 
 
 def _add_disk_errors(node: NodeProcess) -> None:
@@ -148,6 +169,16 @@ def _add_identities(node: NodeProcess) -> None:
         f"role add auditor {trust} --account sales",
         f"policy set own {policy} --inline role auditor",
         "encryption-key create shop",
+        "token create monitoring --allow admin:GetMetrics --expires 36500d",
+    ):
+        run(node, *command.split())
+
+
+def _add_providers(node: NodeProcess) -> None:
+    """Adds an identity provider and a directory, neither of which can be reached."""
+    for command in (
+        f"oidc set sso --issuer {NOWHERE} --allow-http --audience store --grant readers:team=a",
+        "ldap set --url ldap://127.0.0.1:1 --allow-plaintext --user-base dc=example",
     ):
         run(node, *command.split())
 
@@ -273,10 +304,9 @@ def _add_services(node: NodeProcess, s3) -> None:
 
 def describe_store(node: NodeProcess) -> dict[str, Any]:
     """Returns the identities, some drive state, and the settings and contents of all buckets as JSON values."""
-    found = {
-        f"{noun} list": json_output(node, noun, "list")
-        for noun in ("account", "user", "group", "role", "policy", "encryption-key", "tier")
-    }
+    found = {f"{noun} list": json_output(node, noun, "list") for noun in _LISTED}
+    if directory := json_output(node, "ldap", "show"):
+        found["directory"] = directory["settings"]
     for tier in found["tier list"]:
         tier["scrub"] = {"lost": tier["scrub"]["lost"]}  # the rest changes with every scrub
     found["scrub window"] = json_output(node, "scrub", "window")["window"]
@@ -287,7 +317,8 @@ def describe_store(node: NodeProcess) -> dict[str, Any]:
     ]
     with connect_s3(node) as s3:
         for bucket in (one["Name"] for one in s3.list_buckets()["Buckets"]):
-            found[bucket] = _describe_bucket(s3, bucket)
+            if bucket != LOGGED:
+                found[bucket] = _describe_bucket(s3, bucket)
     return json.loads(json.dumps(found, default=str))
 
 

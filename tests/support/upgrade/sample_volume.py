@@ -12,9 +12,13 @@ from tests.support.upgrade.sample_store import CONTENTS, pattern
 FIRST_VOLUME_LEVEL = 4
 
 
-def make_sample_volume(root: Path) -> list[Path]:
-    """Makes the store in an empty directory, stops it, and returns its volume and CONTENTS."""
+def make_sample_volume(root: Path, source: Path | None) -> list[Path]:
+    """Makes the store in an empty directory, stops it, and returns its volume and CONTENTS.
+
+    `source` is the checkout whose node writes it, or None for this one.
+    """
     server = server_on("single", root)
+    server.source = source
     with server.serving("MinioImported"), closing(connect(server)) as s3:
         # Importing the volume again would not reproduce these changes.
         first = s3.list_objects_v2(Bucket="plain")["Contents"][0]
