@@ -268,7 +268,7 @@ def encode_continuation(resume: bytes) -> str:
 def decode_continuation(token: str) -> bytes:
     """Decodes a continuation token. Raises S3Error InvalidArgument."""
     try:
-        raw = base64.b64decode(token, altchars=b"-_", validate=True)
+        raw = base64.b64decode(token, altchars=b"-_", ignorechars=b"")
     except binascii.Error, ValueError:
         raw = b""
     if not raw.startswith(_TOKEN_PREFIX) or len(raw) > 4096:

@@ -76,7 +76,7 @@ def decode_token(text_untrusted: str) -> Token:
         )
     body = word.removeprefix(PREFIX)
     try:
-        data = base64.b64decode(body + "=" * (-len(body) % 4), altchars=b"-_", validate=True)
+        data = base64.b64decode(body, altchars=b"-_", padded=False, ignorechars=b"")
     except (binascii.Error, ValueError) as error:
         raise TokenError("the join token is damaged: copy all of it") from error
     if len(data) != _FIELDS.size + _MAC_BYTES:
