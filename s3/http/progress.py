@@ -26,27 +26,28 @@ class ClientProgress:
         self._moved = 0
         self._queued = 0  # bytes in the socket's queue when the measurement began
         self._waited = 0.0
-        self._waits_since = math.inf
+        self._waits_since = math.inf  # the checks move it forward
+        self._wait_begun = math.inf
 
     def restart(self, waits_since: float = math.inf) -> None:
         """Starts a new measurement for a request or a response. By default the server is not waiting yet."""
         self._moved = 0
         self._queued = 0
         self._waited = 0.0
-        self._waits_since = waits_since
+        self._waits_since = self._wait_begun = waits_since
 
     def wait(self) -> None:
         """Records that the server has begun to wait for the client."""
-        self._waits_since = trio.current_time()
+        self._waits_since = self._wait_begun = trio.current_time()
 
     def stop_waiting(self, moved: int = 0) -> None:
         """Records that the server has stopped waiting, and that the client has transferred `moved` bytes."""
         self._moved += moved
         if self._waits_since < math.inf:
-            seconds = max(0.0, trio.current_time() - self._waits_since)
-            self._waited += seconds
+            now = trio.current_time()
+            self._waited += max(0.0, now - self._waits_since)
             self._waits_since = math.inf
-            note_wait("client", seconds)
+            note_wait("client", max(0.0, now - self._wait_begun))
 
     def excuse(self, seconds: float, now: float) -> None:
         """Deducts time in which the server was late, and would not have noticed the client's bytes."""

@@ -6,6 +6,7 @@ import socket
 import pytest
 import trio
 
+from cluster.base.request_waits import begin_waits
 from s3.http.progress import ClientProgress
 
 
@@ -51,3 +52,15 @@ async def test_bytes_that_leave_the_send_queue_count_as_progress(pair, autojump_
         left -= len(client.recv(left))
     await trio.sleep(31)
     assert not progress.is_too_slow(30, 1 << 20)
+
+
+async def test_the_whole_wait_for_a_client_is_noted_despite_the_checks(pair, autojump_clock):
+    progress = ClientProgress(pair[1])
+    waits = begin_waits()
+    progress.wait()
+    for _ in range(8):
+        await trio.sleep(1)
+        progress.excuse(0, trio.current_time())
+        progress.is_too_slow(3, 0)
+    progress.stop_waiting()
+    assert waits == {"client": 8}
