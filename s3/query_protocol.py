@@ -106,6 +106,8 @@ class QueryService:
             failure = QueryError("ServiceUnavailable", "the store is unavailable: try again", 503)
         trace.code = failure.code
         trace.reason = trace.reason or str(failure)
+        if failure.status == 403:
+            trace.denial = trace.reason
         fields = element("Type", "Receiver" if failure.status >= 500 else "Sender")
         fields += element("Code", failure.code) + element("Message", failure)
         content = f"<Error>{fields}</Error>{element('RequestId', trace.request_id)}"

@@ -147,7 +147,7 @@ def _poll_repairs(state: Path | None) -> WorkLeft | None:
     return left
 
 
-def refuse_pause(report: api.ScrubReport) -> None:
+def refuse_pause(report: api.ScrubReport, status: int = exits.FAILED) -> None:
     """Ends a command that would wait for work that is paused."""
     if report.paused:
-        fail("background work is paused: `storectl heal resume` lets it continue", exits.FAILED)
+        fail("background work is paused: `storectl heal resume` lets it continue", status)

@@ -71,7 +71,8 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
         )
     verdict = _wait_for_verdict(state, only or "", quiet=as_json)
     report = call_node(state, api.GetScrubStatus())
-    show(JudgedScrub(**asdict(report), verdict=verdict), _print_judged, as_json=as_json)
+    judged = JudgedScrub(**asdict(report), verdict=verdict)
+    show(judged, partial(_print_judged, drive=drive), as_json=as_json)
     if verdict.outcome == "lost":
         fail("data is lost", exits.FAILED)
     if verdict.outcome == "incomplete":
@@ -121,7 +122,7 @@ def _poll_scrubs(state: Path | None, before: Mapping[str, int | None]) -> WorkLe
         fail("none of the drives is in service: see `storectl drive list`", exits.UNAVAILABLE)
     if not any(left):
         return None
-    refuse_pause(report)
+    refuse_pause(report, exits.UNAVAILABLE)
     description = f"drives that are being scrubbed: {sum(share != 0 for share in left)}"
     return WorkLeft(description, math.ceil(1000 * sum(left)))
 
@@ -134,7 +135,7 @@ def _poll_tiers(state: Path | None) -> WorkLeft | None:
     running = [tier for tier in report.tiers if tier.is_running and not tier.problem]
     if not running:
         return None
-    refuse_pause(report)
+    refuse_pause(report, exits.UNAVAILABLE)
     return WorkLeft(f"checked copies on tiers: {sum(tier.copies for tier in report.tiers):,}")
 
 
@@ -147,7 +148,7 @@ def _wait_for_verdict(state: Path | None, drive: str, *, quiet: bool) -> ScrubVe
         verdict = call_node(state, GetScrubVerdict(drive))
         if verdict.outcome not in _UNDECIDED:
             return None
-        refuse_pause(call_node(state, api.GetScrubStatus()))
+        refuse_pause(call_node(state, api.GetScrubStatus()), exits.UNAVAILABLE)
         return WorkLeft(f"{verdict.outcome}; repaired keys: {len(verdict.repaired):,}")
 
     if verdict.outcome in _UNDECIDED:
@@ -155,7 +156,7 @@ def _wait_for_verdict(state: Path | None, drive: str, *, quiet: bool) -> ScrubVe
     return verdict
 
 
-def _print_judged(report: JudgedScrub) -> None:
+def _print_judged(report: JudgedScrub, drive: str = "") -> None:
     print_scrubs(report)
     if report.verdict is not None:
-        print_verdict(report.verdict)
+        print_verdict(report.verdict, drive)

@@ -49,6 +49,10 @@ def _list_words(record: FeedRecord | HistoryRecord) -> list[str | None]:
                 record.caller + (f"@{record.remote}" if record.remote else ""),
                 record.via and f"via {record.via}",
             ]
+        case LostRecord(records=None):
+            return [
+                "a process crashed before this time, and may not have recorded its last requests"
+            ]
         case LostRecord():
             return [f"{record.records:,} records were lost before this time"]
         case _:

@@ -21,8 +21,8 @@ class JudgedScrub(ScrubReport, frozen=True):
     verdict: ScrubVerdict | None = None
 
 
-def print_verdict(verdict: ScrubVerdict) -> None:
-    """Prints what was verified, repaired and lost, and last the outcome."""
+def print_verdict(verdict: ScrubVerdict, drive: str) -> None:
+    """Prints what was verified, repaired and lost, and last the outcome. `drive` is empty if it covers all drives."""
     print()
     shards = "" if verdict.verified_shards is None else f"{verdict.verified_shards:,} shards, "
     size = (
@@ -45,4 +45,7 @@ def print_verdict(verdict: ScrubVerdict) -> None:
         table(("bucket", "key", "version"), lost)
     for gap in verdict.gaps:
         print_warning(gap)
-    paragraph(f"verdict: {_OUTCOMES[verdict.outcome]}")
+    outcome = _OUTCOMES[verdict.outcome]
+    if drive and verdict.outcome == "intact":
+        outcome = f"drive {drive} is intact; the others were not verified"
+    paragraph(f"verdict: {outcome}")

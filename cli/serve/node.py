@@ -24,7 +24,7 @@ from cli.serve.front_end import (
     list_s3_operations,
     load_certificate,
 )
-from cli.serve.gateway_pool import GatewayPool, SupervisorClient
+from cli.serve.gateway_pool import GatewayPool, GatewayReplaced, SupervisorClient
 from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.launch import Launch, describe_node
 from cli.serve.log import Log, open_log
@@ -145,6 +145,7 @@ class _Running:
         self._log.configure(config)
         self._recorder.configure(config)
         stopping.callback(self._recorder.close)
+        self._emit.subscribe(GatewayReplaced, lambda _: self._recorder.note_crash())
         self._operations = self._make_operations()
         self._s3_url = ""
         self._state = find_state_directory(config, expand_drives(config.drives))

@@ -421,13 +421,6 @@ class Config:
     audit_files_kept: int = _setting(
         "audit.files_kept", 10, "How many rotated audit files are kept.", least=1, most=10_000
     )
-    audit_history_mib: float = _setting(
-        "audit.history_mib",
-        64.0,
-        "The most space for the history of deletions and changes. It never gets more than 1 % of its volume.",
-        least=1,
-        most=256,
-    )
     audit_webhook: str = _setting(
         "audit.webhook",
         "",

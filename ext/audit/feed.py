@@ -8,7 +8,7 @@ import heapq
 from collections import deque
 from collections.abc import Iterable, Mapping
 from operator import itemgetter
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, get_args
 
 import msgspec
 
@@ -30,8 +30,11 @@ _KEPT_WHILE_WATCHED = {"request": 10_000, "admin-read": 1000}
 _ALWAYS_KEPT = 1000  # records in each of the other rings
 _MAX_BYTES = 2 << 20  # of the records in one answer
 
-Ring = FeedKind | Literal["admin-refusal", "denied", "server-error", "client-error", "slow"]
-REQUEST_RINGS: tuple[Ring, ...] = ("denied", "server-error", "client-error", "slow")
+_RequestRing = Literal[
+    "denied", "bad-signature", "unsigned", "server-error", "client-error", "slow"
+]
+Ring = FeedKind | _RequestRing | Literal["admin-refusal"]
+REQUEST_RINGS: tuple[Ring, ...] = get_args(_RequestRing)
 _RINGS_OF: Mapping[FeedKind, tuple[Ring, ...]] = {
     "request": ("request", *REQUEST_RINGS),
     "admin": ("admin", "admin-refusal"),
@@ -199,11 +202,13 @@ def _describe(record: FeedRecord | DeletionRecord) -> _Facts:
             )
         case AdminRecord():
             name = record.caller.partition(":")[2].removeprefix("user/")
+            subject = _find_subject(record)
             return _Facts(
                 operation=record.action.removeprefix("admin:"),
                 is_error=record.status >= 400,
                 callers=(record.caller, name, record.access_key, record.remote),
-                bucket=_find_bucket(record),
+                bucket=subject.bucket,
+                key=subject.key or "",
                 seconds=record.seconds,
             )
         case LogRecord():
@@ -218,15 +223,18 @@ def _list_callers(record: RequestRecord | DeletionRecord) -> tuple[str | None, .
     return record.user, record.account, record.access_key, record.remote
 
 
-class _AboutBucket(msgspec.Struct):
+class _Subject(msgspec.Struct):
+    """The fields of an admin request that name a bucket or an object."""
+
     bucket: str | None = None
+    key: str | None = None
 
 
-def _find_bucket(record: AdminRecord) -> str | None:
+def _find_subject(record: AdminRecord) -> _Subject:
     try:
-        return msgspec.json.decode(record.request, type=_AboutBucket).bucket
+        return msgspec.json.decode(record.request, type=_Subject)
     except msgspec.DecodeError:  # the request was cut off
-        return None
+        return _Subject()
 
 
 def _text_of(record: FeedRecord | DeletionRecord) -> str:

@@ -12,15 +12,18 @@ from pathlib import Path
 
 import msgspec
 
-from cluster.admin.api.history import HistoryPart
+from cluster.admin.api.feed import LostRecord
+from cluster.admin.api.history import HISTORY_PARTS, HistoryPart
 from cluster.base.supervision import Emit
 from cluster.node.queries import ProcessQuery
 from ext.audit.log import AuditQueue, encode_line, loss_line
 from ext.audit.targets import AuditFile
 
 BEGUN_FILE = "begun"  # holds the time at which this node began its history
+_RUNNING_FILE = "running"  # exists while the node may hold records that it has not written
 ROTATED_FILES = 15  # of each part, beside its current file
 _SHARES: Mapping[HistoryPart, float] = {"deletions": 3 / 4, "buckets": 1 / 8, "admin": 1 / 8}
+_TOTAL_BYTES = 64 << 20
 _VOLUME_SHARE = 0.01  # the most that the history takes of its volume
 _LEAST_FREE_BYTES = 16 << 20  # below this, the volume is left to the drive that may share it
 _BUFFER_BYTES = 4 << 20
@@ -90,7 +93,6 @@ class History:
         self._emit = emit
         self._now = now
         self._node_name = ""
-        self._total_bytes = 0
         self._queues: dict[HistoryPart, AuditQueue] = {}  # each starts with its first record
         self.directory: Path | None = None
 
@@ -99,22 +101,26 @@ class History:
         self.directory = directory
         self._node_name = node_name
 
-    def configure(self, total_bytes: int) -> None:
-        """Sets the bound of all files together."""
-        self._total_bytes = total_bytes
-        for part, queue in self._queues.items():
-            queue.target = self._make_target(part)
-
     def put(self, part: HistoryPart, record: object) -> None:
         """Queues a record. It never blocks."""
         queue = self._queues.get(part)
         if queue is None:
             if self.directory is None:
                 return
-            target = self._make_target(part)
+            target = HistoryFile(self.directory, part, _TOTAL_BYTES)
             queue = AuditQueue(target, self._emit, self._loss_line, capacity=_BUFFER_BYTES)
             self._queues[part] = queue
         queue.put(encode_line(record))
+
+    def note_crash(self) -> None:
+        """Records in each part that a process has ended before it could write all its records."""
+        for part in HISTORY_PARTS:
+            self.put(part, LostRecord(time=self._now(), node_name=self._node_name, records=None))
+
+    @property
+    def is_written(self) -> bool:
+        """Whether the files have every record."""
+        return all(queue.is_settled for queue in self._queues.values())
 
     def check(self) -> HistoryState:
         """See CheckHistory. A queue that cannot write counts as settled, because waiting for it is in vain."""
@@ -130,18 +136,25 @@ class History:
             queue.stop()
         return list(self._queues.values())
 
-    def _make_target(self, part: HistoryPart) -> HistoryFile:
-        assert self.directory is not None
-        return HistoryFile(self.directory, part, self._total_bytes)
-
     def _loss_line(self, records: int) -> bytes:
         return loss_line(self._now(), self._node_name, records)
 
 
-def begin_history(directory: Path, now: datetime) -> None:
-    """Notes when the history began, unless it has begun before. Blocking. Raises OSError."""
+def begin_history(directory: Path, now: datetime) -> bool:
+    """Notes that the node runs, and when its history began. Returns whether its last run has crashed.
+
+    Blocking. Raises OSError.
+    """
     path = directory / BEGUN_FILE
     if not path.exists():
         directory.mkdir(0o700, exist_ok=True)
         path.touch(0o600)
         path.write_bytes(msgspec.json.encode(now))
+    has_crashed = (directory / _RUNNING_FILE).exists()
+    (directory / _RUNNING_FILE).touch(0o600)
+    return has_crashed
+
+
+def end_history(directory: Path) -> None:
+    """Notes that the node has written all its records. Blocking. Raises OSError."""
+    (directory / _RUNNING_FILE).unlink(missing_ok=True)

@@ -24,7 +24,7 @@ from cluster.state.config import Config
 from cluster.state.directory import HISTORY
 from ext.audit.activity import ActivityCounter, CountActivity
 from ext.audit.feed import REQUEST_RINGS, FindRecords, RecentRecords, Ring, TakeRecords
-from ext.audit.history import CheckHistory, History, begin_history
+from ext.audit.history import CheckHistory, History, begin_history, end_history
 from ext.audit.log import AuditLog, CheckAuditLog
 from ext.audit.records import (
     describe_admin_call,
@@ -52,6 +52,7 @@ class Recorder:
         self._core: Coordinator | None = None
         self._audit = AuditLog(log, self._now)
         self._history = History(log, self._now)
+        self._begun_history: Path | None = None
         self.recent = RecentRecords()
         self.activity = ActivityCounter()
         events.subscribe(Answered, self._on_request)
@@ -59,10 +60,9 @@ class Recorder:
         events.subscribe(AdminCall, self._on_admin_call)
 
     def configure(self, config: Config) -> None:
-        """Applies the settings of the audit log and the history."""
+        """Applies the settings of the audit log."""
         self._node_name = self._node_name or config.node_name
         self._audit.configure(config, self._node_name)
-        self._history.configure(int(config.audit_history_mib * (1 << 20)))
 
     def connect(self, core: Coordinator, state: Path) -> None:
         """Keeps the history in a state directory from now on, and lets the storage process read the feed."""
@@ -76,9 +76,15 @@ class Recorder:
         core.queries.register(CheckHistory, lambda _: self._history.check())
 
     async def begin_history(self, state: Path) -> None:
-        """Notes the beginning of the history at a node's first start with one. Otherwise its reach is unknown."""
+        """Notes how far back the history reaches, and whether the last run has crashed. A node calls it once."""
         with suppress(OSError):
-            await trio.to_thread.run_sync(begin_history, state / HISTORY, self._now())
+            if await trio.to_thread.run_sync(begin_history, state / HISTORY, self._now()):
+                self.note_crash()
+            self._begun_history = state / HISTORY
+
+    def note_crash(self) -> None:
+        """Records that the history may lack what a process has done just before it died."""
+        self._history.note_crash()
 
     async def take_from_gateways(self, core: Core) -> None:
         """Moves the failed and slow requests of the gateways to this process, so that they outlive the gateways."""
@@ -103,6 +109,9 @@ class Recorder:
         queues = [*self._history.stop(), *self._audit.stop()]
         for queue in queues:
             queue.join(_CLOSE_SECONDS / len(queues))
+        if self._begun_history is not None and self._history.is_written:
+            with suppress(OSError):
+                end_history(self._begun_history)
 
     def _list_problems(self) -> list[str]:
         problems = self._audit.list_problems()
@@ -170,9 +179,11 @@ class Recorder:
 
 
 def _choose_ring(event: Answered) -> Ring | None:
-    """Returns where a request is kept even while nobody watches. Frequent failures such as 404 push out no others."""
+    """Returns where a request is kept even while nobody watches. Strangers and 404s push out no other kind."""
     if event.denial is not None:
-        return "denied"
+        if event.account is not None:
+            return "denied"
+        return "bad-signature" if event.claimed_key else "unsigned"
     if event.status >= 500:
         return "server-error"
     if event.seconds >= _SLOW_SECONDS:

@@ -23,7 +23,7 @@ from s3.errors import S3Error
 from s3.objects.metadata import ObjectMeta, decode
 from s3.policies.acl import allows
 from s3.policies.decision import Decision, Question, evaluate
-from s3.policies.explanation import Refusal
+from s3.policies.explanation import DeniedQuestion
 from s3.policies.language import ARN, Statements, bucket_arn, object_arn
 from s3.protocol.messages import OWN_USER_AGENT
 from s3.protocol.names import is_bucket_name
@@ -106,7 +106,7 @@ class RequestAccess:
         # The permissions that `require_possible` and `require` have checked, which `renew` checks again.
         self._possible: tuple[Sequence[Need], bool] | None = None
         self._required: list[Need] = []
-        self._last_refusal: Refusal | None = None
+        self._last_refusal: DeniedQuestion | None = None
         self.has_read_key = False  # a quorum has answered for a key, which validates `cached`
         if cached is not None:
             self._buckets[cached.name] = cached
@@ -385,7 +385,9 @@ class RequestAccess:
             about_actor = replace(question, facts=actor_facts)
             decision = evaluate(about_actor, own, protection.policy, is_foreign=False)
             if decision is not Decision.ALLOW:
-                self._last_refusal = Refusal(about_actor, own, protection.policy, is_foreign=False)
+                self._last_refusal = DeniedQuestion(
+                    about_actor, own, protection.policy, is_foreign=False
+                )
                 return decision
         if protection.acl_permission is None:
             by_acl = False
@@ -402,7 +404,7 @@ class RequestAccess:
             )
         decision = evaluate(question, own, protection.policy, is_foreign=is_foreign, by_acl=by_acl)
         if decision is not Decision.ALLOW:
-            self._last_refusal = Refusal(question, own, protection.policy, is_foreign)
+            self._last_refusal = DeniedQuestion(question, own, protection.policy, is_foreign)
         return decision
 
 

@@ -12,7 +12,7 @@ from s3.policies.patterns import Facts, UnknownFactError
 _SOURCE_IP = "aws:sourceip"
 
 
-class Refusal(msgspec.Struct, frozen=True):
+class DeniedQuestion(msgspec.Struct, frozen=True):
     """The arguments of a call of `evaluate` that has not allowed its action."""
 
     question: Question

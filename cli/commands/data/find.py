@@ -18,7 +18,7 @@ from cluster.base.printable_json import printable_json
 @click.command("find")
 @click.argument("bucket")
 @click.argument("text")
-@click.option("--prefix", default="", help="Search only the keys that begin with this.")
+@click.option("--prefix", default="", help="Search only in what follows this prefix.")
 @click.option("--deleted", is_flag=True, help="Also find keys that have only older versions.")
 @STATE
 @click.option("--json", "as_json", is_flag=True, help="Print each match as one line of JSON.")

@@ -16,7 +16,7 @@ from cluster.base.printable_json import printable_json
 _PART_NAMES = {"deletions": "deletions", "buckets": "changes of buckets", "admin": "admin changes"}
 
 
-def print_history(state: Path | None, request: GetHistory, count: float, *, as_json: bool) -> None:
+def search_history(state: Path | None, request: GetHistory, count: float, *, as_json: bool) -> None:
     """Prints up to `count` records, the newest first, and then what the search has covered.
 
     Ends the command with an error if a node has not been searched.
@@ -59,4 +59,4 @@ def _describe_starts(starts: list[datetime | None]) -> str:
     known = [start for start in starts if start is not None]
     if len(known) < len(starts):
         return "reaches back to an unknown time"
-    return f"is complete since {max(known):%Y-%m-%d %H:%M:%S} UTC"
+    return f"reaches back to {max(known):%Y-%m-%d %H:%M:%S} UTC"

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cli import exits
 from cli.client import call_node
-from cli.commands.observe.history import print_history
+from cli.commands.observe.history import search_history
 from cli.commands.observe.polling import note_silent_nodes, poll_node, print_note
 from cli.commands.options import STATE, parse_duration, parse_local_date
 from cli.exits import fail
@@ -103,8 +103,10 @@ def trace(
     """
     if history:
         _refuse_options(_ONLY_LIVE, "cannot be used with --history")
+        if options["since"] and options["until"] and options["since"] > options["until"]:
+            raise click.UsageError("--since must be earlier than --until")
         filters = {name: value for name, value in options.items() if name not in _ONLY_LIVE}
-        print_history(state, GetHistory(**filters), count or math.inf, as_json=as_json)
+        search_history(state, GetHistory(**filters), count or math.inf, as_json=as_json)
         return
     _refuse_options(("since", "until"), "needs --history")
     filters = {name: value for name, value in options.items() if name in GetFeed.__struct_fields__}

@@ -80,7 +80,7 @@ class DeletionRecord(_Record, frozen=True, kw_only=True, tag="deletion"):
 class LostRecord(_Record, frozen=True, kw_only=True, tag="lost"):
     """A note that a node has had to drop records before this time."""
 
-    records: int
+    records: int | None  # null in the history after a crash, which may have lost none
 
 
 class AdminRecord(_Record, frozen=True, kw_only=True, tag="admin"):

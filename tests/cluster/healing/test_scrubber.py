@@ -82,7 +82,7 @@ async def test_a_drive_reports_progress_before_its_first_scan_has_begun(bench):
     bench.settings.background.apply(BackgroundSettings(is_paused=True))
     async with bench.open() as drive:
         assert (await drive.status()).scrub == ScrubStatus(
-            checked_ms=None, begun_ms=0, share=0.0, end_ms=None, corruptions=0
+            checked_ms=None, begun_ms=0, share=0.0, end_ms=None, corruptions=0, verified_bytes=0
         )
 
 

@@ -34,6 +34,7 @@ def test_all_documented_files_move_and_those_of_the_operator_stay(tmp_path):
     table = (ROOT / "docs/formats/state-directory.md").read_text().split("\n## ")[0]
     names = set(re.findall(r"`(.+?)`", " ".join(re.findall(r"(?m)^\|(.*?)\|", table))))
     names -= {"admin.sock", "endpoint.json", "fork.json", "import/", "moved-to", "moving-from"}
+    names = {name.removesuffix("/") for name in names}
     make_state(old / "former")
     for name in *names, "storectl.toml":
         (old / name).touch()

@@ -92,7 +92,7 @@ def test_who_deleted_or_changed_this(console, cluster, node):
     assert len(json_lines(node, "trace", "--history", "--until=1h")) == 1
     printed = node.storectl("trace", "--history", "--bucket=papers", "--count=1")
     assert "admin:SetBucketQuota" in printed.stdout
-    assert "the history of deletions is complete since" in printed.stderr
+    assert "the history of deletions reaches back to 2" in printed.stderr
 
     page = console.page
     console.sign_in(node)
@@ -100,7 +100,7 @@ def test_who_deleted_or_changed_this(console, cluster, node):
     console.press("More actions for this directory")
     page.get_by_role("menuitem", name="Who deleted what").click()
     expect(page.locator(".record")).to_contain_text(["2026/b.pdf by app", "2026/a.pdf by app"])
-    expect(page.get_by_text("All records: complete since")).to_be_visible()
+    expect(page.get_by_text("All records: since")).to_be_visible()
     page.get_by_label("Key begins with").fill("")
     expect(page.locator(".record").first).to_contain_text("admin:SetBucketQuota")
     console.check("audit")

@@ -369,7 +369,7 @@ def test_tiers_are_shown_and_their_rules_survive_an_edit(console, page, node):
     expect(page.get_by_text("On tiers")).to_be_visible()
     for key in list_keys(node, "cold"):
         send_s3(node.state, "DELETE", "cold", key)
-    run(node, "scrub", "start", "--wait")
+    run(node, "scrub", "start", "--wait", status=1)
     console.visit("/nodes")
     page.get_by_role("button", name="List the copies").click()
     expect(page.get_by_role("table", name="Lost copies")).to_contain_text("warm")

@@ -146,7 +146,7 @@ def test_a_bucket_from_its_creation_to_its_removal(cluster, remote):
     assert "0 uploads" in remote("uploads", "abort", "shared", "--older-than", "1h", "--yes")
     assert "1 upload " in remote("uploads", "abort", "shared", "big one", "--yes")
     usage = run(cluster.nodes[2], "bucket", "usage", "shared").splitlines()[1].split()
-    assert usage == ["shared", "root", "2", "3", "0", "1", "9", "B"]
+    assert " ".join(usage) == "shared root 2 3 0 1 9 B 6 B 3 B 0 B"
     assert "--force" in remote("bucket", "remove", "shared", status=exits.FAILED)
     assert "3 object versions" in remote(
         "bucket", "remove", "shared", "--force", status=exits.USAGE
@@ -172,7 +172,8 @@ def test_trace_and_top_show_the_requests_of_other_nodes(cluster, remote):
             time.sleep(0.1)
     trace, top = commands.result()
     assert re.fullmatch(
-        r"\S+  node2  404 GetObject seen/no\\x1bne  root@127.0.0.1 .*NoSuchKey\n", trace
+        r"\S+  node2  404 GetObject seen/no\\x1bne  root@127.0.0.1 .*NoSuchKey(  waited for .*)?\n",
+        trace,
     )
     assert re.search(r"^root of root +127.0.0.1 ", top, re.MULTILINE)
     assert re.findall(r"^node\d", top, re.MULTILINE) == ["node0", "node1", "node2"]

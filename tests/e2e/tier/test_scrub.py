@@ -74,7 +74,7 @@ def test_losses_are_shown_everywhere_until_they_are_repaired_or_deleted(tmp_path
         )
 
         warning = "tier COLD has missing or corrupt copies (3)"
-        assert warning in output_of(node, "scrub", "start", "--wait")
+        assert warning in output_of(node, "scrub", "start", "--wait", status=exits.FAILED)
         assert warning in output_of(node, "tier", "list")
         for command in ("cluster", "status"), ("doctor",):
             assert warning in output_of(node, *command, status=exits.FAILED)

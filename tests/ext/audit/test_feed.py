@@ -140,10 +140,13 @@ def test_many_clients_take_bounded_memory(process):
 
 
 def test_failed_and_slow_requests_are_kept_without_a_watcher_and_push_out_no_other_kind(process):
-    process.emit(answered(key="denied", status=403, denial="no policy allows it"))
+    process.emit(answered(key="denied", account="a", denial="no policy allows it"))
+    process.emit(answered(key="stale", claimed_key="AK", denial="the signature is wrong"))
     process.emit(answered(key="slow", seconds=2.0, waits={"client": 0.001, b"d" * 16: 1.5}))
     for _ in range(1500):
         process.emit(answered(key="absent", status=404))
+        process.emit(answered(key="scanned", denial="no policy allows it"))
+    assert len(process.poll(prefix="stale").records) == 1
     (denied,) = process.poll(prefix="denied").records
     assert denied.reason == "no policy allows it"
     (slow,) = process.poll(prefix="slow").records

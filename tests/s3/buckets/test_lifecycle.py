@@ -213,7 +213,11 @@ async def test_a_round_removes_what_has_expired_and_nothing_else(autojump_clock)
     begun = START_MS / 1000
     await expirer(client.objects, begun + 3600, events).run_once()
     assert events == []
-    await expirer(client.objects, begun + 3 * DAY_SECONDS, events).run_once()
+    deletions = []
+    await expirer(client.objects, begun + 3 * DAY_SECONDS, events, deletions=deletions).run_once()
+    assert sorted((one.bucket, one.key) for one in deletions) == [
+        (name, f"tmp/{number}") for name in ("bkt", "kept") for number in range(3)
+    ]
     assert events == [
         ObjectsExpired(bucket=name, versions=3, uploads=0) for name in ("bkt", "kept")
     ]

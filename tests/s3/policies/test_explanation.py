@@ -5,7 +5,7 @@ import json
 import pytest
 
 from s3.policies.decision import Decision, Question, evaluate
-from s3.policies.explanation import Refusal
+from s3.policies.explanation import DeniedQuestion
 from s3.policies.language import DENIED, Statements, grants_of, limit_grants, parse_policy
 from s3.policies.patterns import UnknownFactError
 
@@ -58,4 +58,4 @@ def test_the_reason_names_the_action_and_what_has_decided(grants, of_bucket, is_
         statements = Statements(parse_policy(document, of_bucket="bkt"))
     question = Question("s3:GetObject", "arn:aws:s3:::bkt/k", BehindUnlistedProxy())
     assert evaluate(question, grants, statements, is_foreign=is_foreign) is not Decision.ALLOW
-    assert reason in Refusal(question, grants, statements, is_foreign).explain()
+    assert reason in DeniedQuestion(question, grants, statements, is_foreign).explain()

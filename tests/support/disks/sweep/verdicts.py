@@ -167,6 +167,7 @@ NOT_SWEPT = {
         "damaged", "former-index", "node-key.old", "former", "former-2", "missing-objects.jsonl",
         "older-objects.jsonl",
     ),
+    "A search skips a damaged line, and names a file that it cannot read.": ("history",),
     "It exists only after a fault of a drive, and is kept like `standing`.": ("drive-faults.json",),
     "It exists only for a moment, to test a disk that has failed already.": ("probe",),
     "They only connect a drive with an index on another disk.": (

@@ -64,12 +64,12 @@ async function showMatches(output, { since, until, ...filters }, signal) {
   );
 }
 
-// A part is complete only from the time from which every node has it.
+// A part reaches back only to the time from which every node has it.
 function describeReach(reach) {
   const partsByStart = Map.groupBy(new Set(reach.map(({ part }) => part)), (part) => {
     const starts = reach.filter((one) => one.part === part).map(({ since }) => Date.parse(since));
     const latest = Math.max(...starts);
-    return latest ? `complete since ${formatTime(latest)}` : "it is not known since when";
+    return latest ? `since ${formatTime(latest)}` : "it is not known since when";
   });
   const sentence = ([start, parts]) =>
     `${parts.length < 3 ? parts.map((part) => PARTS[part]).join(", ") : "All records"}: ${start}.`;

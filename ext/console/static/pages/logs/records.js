@@ -50,7 +50,10 @@ function summarize(record) {
     return { tone: LEVEL_TONES[level], mark: level, title: event, detail: describeFields(fields) };
   }
   if (record.kind === "lost") {
-    const title = `${plural(record.records, "record")} could not be kept`;
+    const title =
+      record.records == null
+        ? "A process has crashed, and may not have recorded its last requests"
+        : `${plural(record.records, "record")} could not be kept`;
     return { tone: "warning", mark: "lost", title, detail: "They may have matched." };
   }
   if (record.kind === "deletion") {
