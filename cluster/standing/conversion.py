@@ -5,12 +5,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.base.wire import Bytes16
 from cluster.drives.drive import CommitWatermark
 from cluster.engine.local.format import inspect_directory
 from cluster.engine.local.notes import read_note
-from cluster.standing.rule import NO_TESTIMONY, Fate, FateCause, Testimony
+from cluster.standing.rule import NO_TESTIMONY, Fate, FateCause, Testimony, merge
 from cluster.state.directory import MARKS_FILE
 from cluster.state.locations import DriveLocation
 from cluster.state.mirror import read_mirrored
@@ -45,6 +46,16 @@ class OldState(NamedTuple):
     testimony: Testimony
     peers: dict[int, _ByDrive]
     knows_journals: bool  # version 1.3 has not run since a journal was last written
+
+
+def add_converted(stored: Testimony, converted: Testimony) -> Testimony:
+    """Merges the two forms of one witness. Converted watermarks replace the stored ones, even if they are lower.
+
+    They exist only if version 2.0 has run last, or if its files were restored over these. Neither changes `stored`.
+    """
+    return replace(
+        merge([stored, converted]), watermarks={**stored.watermarks, **converted.watermarks}
+    )
 
 
 def convert_state(state: Path) -> OldState:

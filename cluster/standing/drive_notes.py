@@ -12,8 +12,8 @@ import msgspec
 from cluster.base.ids import DriveId
 from cluster.engine.local.format import inspect_directory
 from cluster.engine.local.notes import read_note, write_note
-from cluster.standing.conversion import OLD_NOTES, convert_drive
-from cluster.standing.rule import NO_TESTIMONY, Testimony, merge
+from cluster.standing.conversion import OLD_NOTES, add_converted, convert_drive
+from cluster.standing.rule import NO_TESTIMONY, Testimony
 from cluster.state.directory import STANDING_FILE
 from cluster.state.locations import DriveLocation
 
@@ -38,7 +38,7 @@ def write_standing(directory: Path, testimony: Testimony) -> None:
 def read_testimony(root: DriveLocation) -> Testimony:
     """Returns what the drive at `root` holds. It writes nothing."""
     noted = read_standing(root) if isinstance(root, Path) else NO_TESTIMONY
-    return merge([noted, convert_drive(root)])
+    return add_converted(noted, convert_drive(root))
 
 
 def adopt_testimony(root: DriveLocation, drive: DriveId) -> Testimony:

@@ -17,7 +17,7 @@ from cluster.base.supervision import Emit
 from cluster.base.wire import Bytes16
 from cluster.drives.drive import CommitWatermark
 from cluster.layout.document import Layout
-from cluster.standing.conversion import OLD_PEERS_FILE, convert_state
+from cluster.standing.conversion import OLD_PEERS_FILE, add_converted, convert_state
 from cluster.standing.rule import (
     NO_TESTIMONY,
     DriveVerdict,
@@ -79,7 +79,7 @@ class Witnesses:
         self.file = StateFile(
             path, emit, msgspec.msgpack.encode(stored), replaces=state / OLD_PEERS_FILE
         )
-        self.ledger = merge([stored.ledger, old.testimony, spare])
+        self.ledger = merge([add_converted(stored.ledger, old.testimony), spare])
         self.on_drives: dict[DriveId, Testimony] = {}
         self.peers = stored.peers | old.peers
         self.is_recording = False

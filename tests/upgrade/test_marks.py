@@ -78,3 +78,19 @@ def test_a_drive_that_it_has_given_up_stays_out(node):
     (node.root / "away2").rename(node.drive(2))
     shutil.rmtree(node.drive(1))
     check_refused_twice(node, "has given this drive up")
+
+
+def test_its_backup_can_be_restored_over_the_files_of_this_version(node):
+    directories = node.drive(1), node.drive(2), node.state
+    for directory in directories:
+        shutil.copytree(directory, node.root / "backup" / directory.name)
+    node.source = None
+    node.start()
+    for number in range(30):
+        assert ask(node, "PUT", f"/data/{number}", b"later")[0] == 200
+    assert node.stop() == exits.OK
+    for directory in directories:
+        shutil.copytree(node.root / "backup" / directory.name, directory, dirs_exist_ok=True)
+    node.start(wait=False)
+    block_until(lambda: '"active"' in node.storectl("drive", "list", "--json").stdout, 60)
+    assert [drive["state"] for drive in json_output(node, "drive", "list")] == ["active"] * 2
