@@ -114,8 +114,9 @@ class History:
 
     def note_crash(self) -> None:
         """Records in each part that a process has ended before it could write all its records."""
+        record = LostRecord(time=self._now(), node_name=self._node_name, records=None)
         for part in HISTORY_PARTS:
-            self.put(part, LostRecord(time=self._now(), node_name=self._node_name, records=None))
+            self.put(part, record)
 
     @property
     def is_written(self) -> bool:

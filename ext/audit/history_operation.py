@@ -1,5 +1,7 @@
 """Handles the admin operation that searches the history of all nodes."""
 
+from itertools import groupby
+
 import trio
 
 from cluster.admin.api.history import HISTORY_PARTS, GetHistory, HistoryPage, HistoryReach
@@ -41,7 +43,7 @@ async def _search_here(node: Node, request: GetHistory) -> HistoryPage:
             problems.append(f"{name} cannot read its history: {error}")
         reach.append(HistoryReach(node_name=name, part=part, since=since))
     return HistoryPage(
-        records=search.found.records,
+        records=[record for record, _ in groupby(search.found.records)],  # each part notes a crash
         next_until=search.found.cut,
         reach=reach,
         unreachable=[],

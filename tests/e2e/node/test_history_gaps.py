@@ -16,12 +16,12 @@ def list_gaps(node):
     return [record["records"] for record in records if record["kind"] == "lost"]
 
 
-def test_only_a_crash_leaves_a_gap_in_each_part(tmp_path):
+def test_only_a_crash_leaves_a_gap(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         assert node.stop() == 0
         node.start()
         assert list_gaps(node) == []
         node.kill()
         node.start()
-        block_until(lambda: list_gaps(node) == [None] * 3)
+        block_until(lambda: list_gaps(node) == [None])
         assert "a process crashed before this time" in node.storectl("trace", "--history").stdout
