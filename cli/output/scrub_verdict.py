@@ -35,11 +35,11 @@ def print_verdict(verdict: ScrubVerdict, drive: str) -> None:
     paragraph(f"repaired: {least}{plural(len(verdict.repaired), 'key')}")
     if verdict.repaired:
         shown = verdict.repaired[:_SHOWN_REPAIRS]
-        table(("bucket", "key"), [(one.bucket or "-", one.key or "(shared data)") for one in shown])
+        table(("bucket", "key"), [(row.bucket or "-", row.key or "(shared data)") for row in shown])
         if len(shown) < len(verdict.repaired):
             paragraph("and more, which --json lists")
-    lost = [(one.bucket, one.key, one.options) for one in verdict.lost]
-    lost += [(one.bucket, one.key, f"on tier {one.tier}") for one in verdict.lost_copies]
+    lost = [(row.bucket, row.key, row.options) for row in verdict.lost]
+    lost += [(copy.bucket, copy.key, f"on tier {copy.tier}") for copy in verdict.lost_copies]
     paragraph(f"lost: {plural(len(lost), 'object')}")
     if lost:
         table(("bucket", "key", "version"), lost)

@@ -84,7 +84,9 @@ def print_directories(rows: list[MeasuredUsage]) -> None:
         table(("total", "current", "old", "in uploads", "objects", "directory"), cells)
         print()
         if row.largest:
-            largest = [(format_size(one.bytes), f"{row.bucket}/{one.key}") for one in row.largest]
+            largest = [
+                (format_size(entry.bytes), f"{row.bucket}/{entry.key}") for entry in row.largest
+            ]
             table(("size", "largest objects"), largest)
             print()
 

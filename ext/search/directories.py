@@ -102,7 +102,7 @@ class DirectoryScan:
             parts, _ = await self._objects.list_parts(
                 self._bucket, info.key, info.upload.upload_id, after=0, limit=MAX_PART_NUMBER
             )
-            self._totals_of(info.key)["upload_bytes"] += sum(one.part.size for one in parts)
+            self._totals_of(info.key)["upload_bytes"] += sum(listed.part.size for listed in parts)
 
     def _totals_of(self, key: bytes) -> Counter[str]:
         """Returns the totals of a key's directory, or of its ancestor at the requested depth."""

@@ -34,11 +34,13 @@ class ClientProgress:
         self._moved = 0
         self._queued = 0
         self._waited = 0.0
-        self._waits_since = self._wait_begun = waits_since
+        self._waits_since = waits_since
+        self._wait_begun = waits_since
 
     def wait(self) -> None:
         """Records that the server has begun to wait for the client."""
-        self._waits_since = self._wait_begun = trio.current_time()
+        self._wait_begun = trio.current_time()
+        self._waits_since = self._wait_begun
 
     def stop_waiting(self, moved: int = 0) -> None:
         """Records that the server has stopped waiting, and that the client has transferred `moved` bytes."""
