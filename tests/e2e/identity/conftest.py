@@ -1,4 +1,4 @@
-"""One real node with two gateways and an admin listener, which the tests of this directory share."""
+"""One real node with two gateways and an admin listener, which the tests of one file share."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from tests.support.identity.clients import aws_client
 from tests.support.identity.iam_node import running_iam_node
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def node(tmp_path_factory):
     with running_iam_node(
         tmp_path_factory.mktemp("identity"), *LISTENING, "--workers", "2"
