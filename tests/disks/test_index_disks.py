@@ -100,7 +100,7 @@ def test_a_move_waits_for_a_running_upload(tmp_path):
         block_until(lambda: "copying" in store.admin(MoveIndexes(back=True)).activity)
 
 
-def test_shards_are_spread_over_the_ssds_before_the_indexes_move(tmp_path):
+def test_nine_drives_serve_all_objects_without_one_of_three_ssds(tmp_path):
     with running_store(
         tmp_path, Shape(drives=9, ssds=3), settings={"STORECTL_NODE_ERASURE": "4+2"}
     ) as store:

@@ -147,6 +147,8 @@ async def test_older_keys_still_decrypt_older_objects(client):
     await client("PUT", "/bkt/new", body=b"new", headers=AES)
     for name in (b"old", b"new"):
         assert (await client("GET", f"/bkt/{name.decode()}")).body == name
+    keys.keys = {b"2": keys.keys[b"2"]}
+    assert (await client("GET", "/bkt/new")).body == b"new"
 
 
 async def test_what_cannot_be_encrypted_is_refused(client):
