@@ -11,12 +11,14 @@ import msgspec
 
 from cluster.admin.api.backup import (
     BucketOutline,
+    GetBucketSettings,
     GetStoreDescription,
     ListBucketOutlines,
     StoreDescription,
 )
 from cluster.admin.api.base import AdminRequest
 from ext.backup.protocol import BACKUP_ROOT, NONCE_QUERY, PROOF_HEADER, prove_response
+from s3.buckets.settings import BucketSettings, decode_settings
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 
 _OF_OTHER_SERVERS = frozenset(
@@ -37,6 +39,10 @@ class StoreSide:
     async def call[R](self, request: AdminRequest[R]) -> R:
         """Executes an operation. Raises RemoteError."""
         return await _call(self.server, request)
+
+    async def read_settings(self, bucket: str) -> BucketSettings:
+        """Returns the settings that a bucket has now. Raises RemoteError."""
+        return decode_settings(await self.call(GetBucketSettings(bucket)))
 
 
 async def read_side(server: RemoteS3) -> StoreSide:

@@ -32,6 +32,11 @@ class _Holder(NamedTuple):
     account: str = ""
     user: str = ""
 
+    def describe(self) -> str:
+        if self.bucket:
+            return f"quota of bucket {self.bucket}"
+        return f"quota of user {self.user}" if self.user else f"quota of account {self.account}"
+
 
 def _quotas_of(side: StoreSide) -> dict[_Holder, Quota]:
     quotas = {
@@ -53,10 +58,22 @@ class StoreLimits:
     _target: StoreSide
     # Those that the target has now. After a request that has failed, a quota is unknown, which is None.
     _quotas: dict[_Holder, Quota | None] = attrs.field(init=False)
+    _kept: set[_Holder] = attrs.field(init=False, factory=set)
     _lock: trio.Lock = attrs.field(init=False, factory=trio.Lock)
 
     def __attrs_post_init__(self) -> None:
         self._quotas = {**_quotas_of(self._target)}
+
+    def keep_own_quotas(self, bucket: str = "") -> list[str]:
+        """Protects the quotas of the target that differ from the source's, or only that of a bucket, and names them."""
+        wanted = _quotas_of(self._source)
+        holders = [
+            holder
+            for holder, quota in sorted(_quotas_of(self._target).items())
+            if quota != wanted.get(holder) and (not bucket or holder.bucket == bucket)
+        ]
+        self._kept.update(holders)
+        return [holder.describe() for holder in holders]
 
     async def remove_surplus_quotas(self) -> None:
         """Call it before identities are removed, because a later namesake would inherit their quotas."""
@@ -91,7 +108,7 @@ class StoreLimits:
 
     async def _set_quota(self, holder: _Holder, quota: Quota) -> None:
         async with self._lock:
-            if self._quotas.get(holder, Quota()) == quota:
+            if holder in self._kept or self._quotas.get(holder, Quota()) == quota:
                 return
             self._quotas[holder] = None
             if holder.bucket:

@@ -11,7 +11,7 @@ from cluster.admin.api.backup import BucketOutline
 from ext.backup.settings import portable_part
 from s3.buckets.history import history_for_copy, with_history
 from s3.buckets.lifecycle import LifecycleRule
-from s3.buckets.settings import BucketSettings
+from s3.buckets.settings import BucketSettings, PublicBlock
 from s3.objects.lock import LockDefaults
 from s3.ops.provenance import PROVENANCE_SETTING, StoredProvenance
 
@@ -20,6 +20,9 @@ _RESTORING = "restoring"
 _WITH_STORE = "1"
 _ALONE = "alone"  # such a bucket does not show that the rest of its store may be overwritten
 _PARTIAL = "partial"  # the field that marks a bucket in a backup until it has its settings
+# The fields of BucketSettings that an operator can set, besides `block` and `lock`.
+_SETTABLE = ("acl", "cors", "encryption", "lifecycle", "ownership", "policy", "tags")
+_BLOCKS_OF_NEW_BUCKETS = (PublicBlock(), PublicBlock(ignore_acls=True))
 
 
 def judge_store(
@@ -124,6 +127,22 @@ def plan_settings(original: BucketSettings, created_ms: int, now: float) -> Buck
 def with_provenance(settings: BucketSettings, provenance: Provenance) -> BucketSettings:
     """Returns the settings with another provenance."""
     return PROVENANCE_SETTING.set_to(StoredProvenance(provenance.encode()))(settings)
+
+
+def list_own_settings(actual: BucketSettings, wanted: BucketSettings) -> list[str]:
+    """Names the settings of a bucket that neither its creation nor the restore of `wanted` has given it."""
+    names = [
+        name
+        for name in _SETTABLE
+        if getattr(actual, name) not in (getattr(BucketSettings(), name), getattr(wanted, name))
+    ]
+    if actual.block not in (*_BLOCKS_OF_NEW_BUCKETS, wanted.block):
+        names.append("public access block")
+    if actual.lock.mode and actual.lock != wanted.lock:
+        names.append("default retention")
+    if actual.extensions.get("website") not in (None, wanted.extensions.get("website")):
+        names.append("website")
+    return names
 
 
 def without_outdated_retention(actual: BucketSettings, wanted: BucketSettings) -> BucketSettings:

@@ -1,5 +1,6 @@
 """What a restored store or bucket keeps of the original, and what a backup does when the target refuses a write."""
 
+import json
 import time
 from contextlib import closing, suppress
 from types import SimpleNamespace
@@ -177,6 +178,38 @@ def test_a_resumed_restore_keeps_what_was_written_or_revoked_meanwhile(stores, t
         access_keys = send_request(new.state, iam.ListAccessKeys())
         assert revoked.access_key not in [key.access_key for key in access_keys]
         assert not any(key.disabled for key in send_request(new.state, iam.ListEncryptionKeys()))
+        copy_store(new, stores.backup, "--accept-source")  # the restore has ended
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_a_resumed_restore_keeps_what_was_restricted_meanwhile(stores, tmp_path, is_alone):
+    keys = fill_large(stores.s3)
+    stores.s3.put_bucket_tagging(Bucket="large", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    copy_store(stores.store, stores.backup)
+    chosen = ["large"] if is_alone else []
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
+    policy = json.dumps({"Statement": [denial | {"Resource": "arn:aws:s3:::large/*"}]})
+    with (
+        new_store(tmp_path / "new") as new,
+        closing(connect(signed_by(new, stores.pair))) as s3,
+    ):
+        if is_alone:
+            copy_store(stores.backup, new)
+            s3.delete_objects(Bucket="large", Delete={"Objects": [{"Key": key} for key in keys]})
+            s3.delete_bucket(Bucket="large")
+        kill_when(stores.backup, new, lambda: keys_in(s3, "large"), *chosen)
+        s3.put_bucket_policy(Bucket="large", Policy=policy)
+        send_request(new.state, buckets.SetBucketQuota("large", objects=500))
+
+        report = copy_store(stores.backup, new, *chosen, status=1)
+        assert sorted(subjects(report)) == ["policy", "quota of bucket large"]
+        assert "Deny" in s3.get_bucket_policy(Bucket="large")["Policy"]
+        s3.delete_bucket_policy(Bucket="large")
+        assert subjects(copy_store(stores.backup, new, *chosen, status=1)) == [
+            "quota of bucket large"
+        ]
+        assert keys_in(s3, "large") == keys
+        assert s3.get_bucket_tagging(Bucket="large")["TagSet"] == [{"Key": "a", "Value": "b"}]
         copy_store(new, stores.backup, "--accept-source")  # the restore has ended
 
 

@@ -1,0 +1,211 @@
+"""Makes the buckets of one store equal to those of another: the versions first, and then the settings."""
+
+import attrs
+import trio
+from msgspec.structs import replace
+
+from cli.migrate.buckets import migrate_bucket
+from cli.migrate.context import BucketMigration, Migration
+from cli.migrate.provenance import Provenance
+from cli.migrate.report import Finding
+from cli.migrate.settings import copy_versioning, prepare_bucket
+from cli.migrate.store.access import copy_access
+from cli.migrate.store.client import StoreSide
+from cli.migrate.store.findings import report_connections, reporting
+from cli.migrate.store.limits import StoreLimits
+from cli.migrate.store.plan import (
+    is_backup,
+    is_being_restored,
+    is_copy_of,
+    is_partial,
+    is_put_back,
+    list_own_settings,
+    marks_restore,
+    plan_provenance,
+    plan_settings,
+    with_provenance,
+    without_lifted_denials,
+    without_outdated_retention,
+)
+from cluster.admin.api import backup as api
+from cluster.admin.api.buckets import SetBucketDedup
+from ext.backup.settings import list_connections, portable_part
+from s3.buckets.encryption import BucketEncryption
+from s3.buckets.history import with_versioning_begun
+from s3.buckets.settings import BucketSettings, encode_settings
+
+_OTHER_OWNER = (
+    "The bucket of this name in the target belongs to another account, or to an earlier account of the same name. "
+    "Delete it there, and run the command again."
+)
+_HALF_RESTORED = (
+    "The restore of this bucket has not ended, so it is not copied over its backup. Repeat the restore. If an object "
+    "cannot be restored, delete it from the backup first."
+)
+_PARTIAL = (
+    "The first backup of this bucket was interrupted, so it lacks its policy, its other settings and perhaps objects, "
+    "and is not restored. Create the bucket with its settings, and copy the objects with an S3 client."
+)
+_OWN_SETTING = (
+    "This setting differs from the backup, and may have been set since the restore began. It stays, and the restore of "
+    "its bucket has not ended. Remove it, repeat the command, and then set it again. --accept-source replaces it, and "
+    "deletes what was written since."
+)
+_LOCKED = "Only the target has Object Lock, which cannot be turned off."
+_PAUSED = "Lifecycle rules are disabled in a backup. A restore enables them again."
+_RESUMED = (
+    "The source is a backup, so the lifecycle rules that it has paused are in force in the target."
+)
+
+
+@attrs.define
+class _DefaultEncryption:
+    """That of a bucket in the target. It would encrypt the copy of a version that was written while there was none."""
+
+    _target: StoreSide
+    _limits: StoreLimits
+    _bucket: str
+    _is_lifted: bool = False
+    _lock: trio.Lock = attrs.field(factory=trio.Lock)
+
+    async def lift(self) -> None:
+        """Removes it, unless an earlier call has. Raises RemoteError."""
+        if self._is_lifted:
+            return
+        async with self._lock:
+            if not self._is_lifted:
+                await self._remove()
+                self._is_lifted = True
+
+    async def _remove(self) -> None:
+        actual = await self._target.read_settings(self._bucket)
+        if actual.encryption.algorithm:
+            interim = encode_settings(replace(actual, encryption=BucketEncryption()))
+            await self._limits.change(api.ImportBucketSettings(self._bucket, interim))
+
+
+@attrs.frozen
+class BucketCopier:
+    """Copies the buckets of one backup or restore. `copied` has the names of those that were accepted."""
+
+    _run: Migration
+    _source: StoreSide
+    _target: StoreSide
+    _limits: StoreLimits
+    _skips_connections: bool
+    _is_alone: bool  # single buckets are restored, and not their store
+    copied: set[str] = attrs.field(factory=set)
+
+    def is_resumed(self, name: str) -> bool:
+        """Returns whether an earlier run has begun to restore a bucket, which applications may have used since."""
+        copy = self._target.buckets.get(name)
+        return copy is not None and is_being_restored(copy) and not self._run.accepts_source
+
+    async def copy(self, run: Migration, name: str) -> None:
+        """Copies a bucket, and reports what fails. Raises RemoteError if a server cannot be reached."""
+        original = self._source.buckets[name]
+        copy = self._target.buckets.get(name)
+        if is_being_restored(original):
+            run.report.add(Finding(is_loss=True, reason=_HALF_RESTORED, bucket=name))
+        elif is_partial(original):
+            run.report.add(Finding(is_loss=True, reason=_PARTIAL, bucket=name))
+        elif copy is not None and copy.owner_id != original.owner_id:
+            run.report.add(Finding(is_loss=True, reason=_OTHER_OWNER, bucket=name))
+        elif self.is_resumed(name):
+            await self._resume_bucket(run, name)
+        else:
+            if copy is not None and (run.accepts_source or is_copy_of(copy, original)):
+                async with reporting(self._run, f"settings of {name}"):
+                    await self._clear_the_way(name)
+            await migrate_bucket(run, name, self._prepare_bucket, self._finish_bucket)
+
+    async def _resume_bucket(self, run: Migration, name: str) -> None:
+        """Goes on with a restore, unless a setting of the target could refuse, lock or expire the copies."""
+        async with reporting(self._run, f"settings of {name}"):
+            wanted = self._plan_settings(name, await self._source.read_settings(name))
+            if not self._report_own_settings(name, await self._target.read_settings(name), wanted):
+                run = attrs.evolve(run, deletes=False)
+                await migrate_bucket(run, name, self._prepare_bucket, self._finish_bucket)
+
+    def _plan_settings(self, name: str, original: BucketSettings) -> BucketSettings:
+        created_ms = self._source.buckets[name].created_ms
+        return plan_settings(original, created_ms, self._source.server.now())
+
+    def _report_own_settings(
+        self, name: str, actual: BucketSettings, wanted: BucketSettings
+    ) -> bool:
+        """Reports the settings that the end of a restore would drop, and returns whether there are any."""
+        subjects = list_own_settings(actual, wanted)
+        for subject in subjects:
+            finding = Finding(is_loss=True, reason=_OWN_SETTING, bucket=name, subject=subject)
+            self._run.report.add(finding)
+        return bool(subjects)
+
+    async def _clear_the_way(self, name: str) -> None:
+        """Removes the settings that the source no longer has, if they would refuse or alter the copies."""
+        actual = await self._target.read_settings(name)
+        if not (actual.policy or actual.lock.mode):
+            return
+        wanted = await self._source.read_settings(name)
+        interim = without_lifted_denials(without_outdated_retention(actual, wanted), wanted)
+        if interim != actual:
+            await self._limits.change(api.ImportBucketSettings(name, encode_settings(interim)))
+
+    async def _prepare_bucket(self, bucket: BucketMigration) -> None:
+        await prepare_bucket(bucket)
+        name = bucket.name
+        self.copied.add(name)
+        copy = self._target.buckets.get(name)
+        dedup = self._source.buckets[name].dedup
+        if dedup != (copy is not None and copy.dedup):
+            await self._limits.change(SetBucketDedup(name, enabled=dedup))
+        if bucket.stored_provenance is None or self._is_alone:
+            bucket.provenance = self._unfinished_provenance(name)
+        # During a restore, applications may write to the bucket.
+        if not (bucket.is_new or bucket.is_from_backup):
+            bucket.lift_encryption = _DefaultEncryption(self._target, self._limits, name).lift
+        if self._is_alone:
+            await self._limits.lift_bucket_quota(name)
+        if not (bucket.is_new or bucket.is_known or self._run.accepts_source):
+            await self._clear_the_way(name)  # only now is it known to be a copy
+
+    def _unfinished_provenance(self, name: str) -> Provenance:
+        return plan_provenance(self._source.buckets[name], is_alone=self._is_alone)
+
+    async def _finish_bucket(self, bucket: BucketMigration) -> None:
+        """Copies the settings of a bucket whose versions have been copied, and then the ACLs of those."""
+        name = bucket.name
+        outline = self._source.buckets[name]
+        original = await self._source.read_settings(name)
+        report_connections(
+            self._run, name, list_connections(original), is_loss=not self._skips_connections
+        )
+        wanted = self._plan_settings(name, original)
+        if is_put_back(self._target.buckets.get(name), outline):
+            # A rewind dates the restored versions by their arrival, and would delete their keys.
+            wanted = with_versioning_begun(wanted, self._target.server.now())
+        if wanted.lifecycle:
+            reason = _RESUMED if is_backup(outline) else _PAUSED
+            self._run.report.add(Finding(is_loss=False, reason=reason, bucket=name))
+        if bucket.is_new and self._run.is_dry_run:
+            return
+        actual = await self._target.read_settings(name)
+        is_open_to_changes = is_backup(outline) and (bucket.is_new or self.is_resumed(name))
+        if is_open_to_changes and self._report_own_settings(name, actual, wanted):
+            return
+        if actual.lock.enabled and not wanted.lock.enabled:
+            bucket.report(_LOCKED, "")
+            wanted = replace(wanted, lock=actual.lock)
+        is_whole = not (bucket.has_gaps or bucket.has_failed_keys)
+        # A restore stays marked until its last step, because a later run skips what has been restored.
+        is_marked = is_backup(outline) and (marks_restore(bucket.provenance) or not is_whole)
+        interim = (
+            with_provenance(wanted, self._unfinished_provenance(name)) if is_marked else wanted
+        )
+        if interim != portable_part(actual):
+            await self._limits.change(api.ImportBucketSettings(name, encode_settings(interim)))
+        await copy_access(bucket, self._source, self._target)
+        if not bucket.is_suspended:  # it reports if the target cannot be suspended
+            await copy_versioning(bucket)
+        if is_marked and is_whole:
+            await self._limits.change(api.ImportBucketSettings(name, encode_settings(wanted)))
