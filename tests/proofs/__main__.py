@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from tests.proofs.progress import VARIABLE, Progress
-from tests.proofs.record import Carry, Record, Result
+from tests.proofs.record import PRODUCT, Carry, Outcome, Record, Result
 
 LOGS = Path(".cache/proofs")
 # The arguments of make. The short ones come first, because a fix of the product can outdate earlier results.
@@ -34,6 +34,8 @@ PROOFS = {
     "kubernetes": ["kubernetes"],
     "soak": ["soak"],
 }
+# A change of these paths is never carried over. For the other proofs, a person judges what their subject is.
+_SUBJECTS = {"sim": ("cluster",), "long": PRODUCT}
 # These variables would make a target run less than all of its tests.
 _SELECTORS = {"MAKEFLAGS", "CASES", "EFFORT", "MINUTES", "SOURCE", "TARGET", "PYTEST_ADDOPTS"}
 
@@ -61,32 +63,27 @@ def main() -> int:
         _run_missing(record, names)
     for name in PROOFS:
         print(_describe(record, name))
-    return int(any(record.state_of(name) != "passed" for name in names))
+    return int(not all(map(record.has_passed, names)))
 
 
 def _carry(record: Record, name: str, reason: str) -> None:
-    """Makes an outdated result hold for the checkout. A failed proof then repeats only what has not passed."""
+    """Makes an outdated result hold for the checkout."""
     commit = _find_commit(record)
     if (state := record.state_of(name)) != "outdated":
         sys.exit(f"only an outdated result can be carried over, and that of {name} is: {state}")
     result = record.results[name]
-    if name == "sim" and record.has_changed(result.commit, "cluster"):
-        sys.exit("sim must run again after every change of cluster/")
+    if result.outcome == "failed":
+        sys.exit(f"{name} has failed, so it must run again")
+    if name in _SUBJECTS and record.has_changed(result.commit, *_SUBJECTS[name]):
+        sys.exit(f"{name} must run again after every change of {', '.join(_SUBJECTS[name])}")
     carry = Carry(result.commits[-1], commit, reason)
     record.add(name, msgspec.structs.replace(result, carries=(*result.carries, carry)))
-    progress = _progress_of(name)
-    if progress.read("commit").intersection(result.commits):
-        progress.carry_to(commit)
 
 
 def _find_commit(record: Record) -> str:
     if (commit := record.find_commit()) is None:
         sys.exit("a result must belong to a commit; commit your changes first")
     return commit
-
-
-def _progress_of(name: str) -> Progress:
-    return Progress(LOGS.absolute() / f"{name}.progress")
 
 
 def _run_missing(record: Record, names: list[str]) -> None:
@@ -97,14 +94,14 @@ def _run_missing(record: Record, names: list[str]) -> None:
         except BlockingIOError:
             sys.exit("the proofs are running already")
         for name in names:
-            if record.state_of(name) != "passed":
+            if not record.has_passed(name):
                 record.add(name, _run(record, name))
                 print(f"      {record.state_of(name)}", flush=True)
 
 
 def _run(record: Record, name: str) -> Result:
     commit = _find_commit(record)
-    progress = _progress_of(name)
+    progress = Progress(LOGS.absolute() / f"{name}.progress")
     if not any(map(record.has_same_product, progress.read("commit"))):
         progress.begin(commit)
     environment = {key: value for key, value in os.environ.items() if key not in _SELECTORS}
@@ -123,19 +120,20 @@ def _run(record: Record, name: str) -> Result:
         sys.exit(f"the checkout has changed while {name} ran, so its result is not recorded")
     minutes = (time.monotonic() - began) / 60
     failures = progress.read("failed") or ({commit} if status else set())
-    carries = ()
     if record.state_of(name) == "failed":
         earlier = record.results[name]
-        carries = earlier.carries
         minutes, failures = minutes + earlier.minutes, failures.union(earlier.failures)
     date = time.strftime("%Y-%m-%d")
-    return Result(commit, status == 0, date, round(minutes, 1), tuple(sorted(failures)), carries)
+    outcome: Outcome = "passed when repeated" if failures else "passed"
+    if status:
+        outcome = "failed"
+    return Result(commit, outcome, date, round(minutes, 1), tuple(sorted(failures)))
 
 
 def _describe(record: Record, name: str) -> str:
     line = f"{name:12}{record.state_of(name)}"
     if result := record.results.get(name):
-        line = f"{line:22}{result.commit}  {result.date}  {result.minutes:g} minutes"
+        line = f"{line:34}{result.commit}  {result.date}  {result.minutes:g} minutes"
         line += "".join(f"\n{'':12}has failed: {failure}" for failure in result.failures)
         for carry in result.carries:
             line += f"\n{'':12}carried from {carry.since} to {carry.until}: {carry.reason}"

@@ -9,7 +9,7 @@ VARIABLE = "PROOF_PROGRESS"  # names the file, and turns the plugin on
 
 
 class Progress:
-    """A file with a line for each test that has passed or failed, and for each commit for which that holds."""
+    """A file with a line for a commit, and one for each test that has passed or failed on its product."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -18,11 +18,6 @@ class Progress:
     def begin(self, commit: str) -> None:
         """Forgets all tests."""
         self.path.write_text(f"commit {commit}\n")
-
-    def carry_to(self, commit: str) -> None:
-        """Keeps the tests that have passed for another commit, too."""
-        with self.path.open("a") as file:
-            file.write(f"commit {commit}\n")
 
     def read(self, kind: str) -> set[str]:
         """Returns the values of the lines that begin with "commit", "passed" or "failed"."""

@@ -2,14 +2,17 @@
 
 import subprocess
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 
 RESULTS = Path("tests/proofs/results.json")
 # What users get. A result holds until one of these changes in more than the version number, unless it is carried over.
-_PRODUCT = "cli", "cluster", "deploy", "ext", "s3", "storectl", "pyproject.toml", "requirements.txt"
+PRODUCT = "cli", "cluster", "deploy", "ext", "s3", "storectl", "pyproject.toml", "requirements.txt"
 _VERSION_LINE = "^__version__ = "
 _WRITTEN_BY_PROOFS = RESULTS, "docs"
+
+type Outcome = Literal["passed", "passed when repeated", "failed"]
 
 
 class Carry(msgspec.Struct, frozen=True):
@@ -32,7 +35,7 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True):
     """
 
     commit: str
-    passed: bool
+    outcome: Outcome
     date: str
     minutes: float
     failures: tuple[str, ...] = ()
@@ -60,16 +63,20 @@ class Record:
         temporary.replace(self._path)
 
     def state_of(self, name: str) -> str:
-        """Returns "passed", "failed", "not run", or "outdated" if the product has changed since the run."""
+        """Returns the outcome, "not run", or "outdated" if the product has changed since the run."""
         if (result := self.results.get(name)) is None:
             return "not run"
         if not any(map(self.has_same_product, result.commits)):
             return "outdated"
-        return "passed" if result.passed else "failed"
+        return result.outcome
+
+    def has_passed(self, name: str) -> bool:
+        """Returns whether a proof has passed on the present product, at once or when it was repeated."""
+        return self.state_of(name).startswith("passed")
 
     def has_same_product(self, commit: str) -> bool:
         """Returns whether a commit has the product code of the checkout. It has not if it is gone after a rebase."""
-        return not self.has_changed(commit, *_PRODUCT)
+        return not self.has_changed(commit, *PRODUCT)
 
     def has_changed(self, commit: str, *paths: str) -> bool:
         """Returns whether any of the paths has changed since a commit in more than the version number."""

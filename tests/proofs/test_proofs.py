@@ -68,7 +68,7 @@ def test_a_run_goes_on_after_a_failure_and_the_next_repeats_only_that(checkout):
     (checkout / ".cache/sim-fails").unlink()
     assert prove(checkout, "sim", "chaos") == (0, ["sim"])
     result = Record(checkout).results["sim"]
-    assert result.failures == (result.commit,)
+    assert (result.outcome, result.failures) == ("passed when repeated", (result.commit,))
 
 
 def test_a_test_that_has_passed_is_repeated_only_for_another_product(checkout):
@@ -81,7 +81,7 @@ def test_a_test_that_has_passed_is_repeated_only_for_another_product(checkout):
     assert failures == ("test_a.py::test[call]", "test_a.py::test[teardown]")
     commit(checkout, {"storectl/new.py": "import trio"})
     assert prove(checkout, "long") == (0, names)
-    assert not Record(checkout).results["long"].failures
+    assert Record(checkout).state_of("long") == "passed"
 
 
 def test_a_result_holds_until_the_product_changes_in_more_than_its_version(checkout):
@@ -117,15 +117,13 @@ def test_the_simulator_is_not_carried_over_a_change_of_the_cluster(checkout):
     assert Record(checkout).state_of("sim") == "outdated"
 
 
-def test_a_failure_that_is_carried_over_stays_one_until_its_tests_pass(checkout):
-    commit(checkout, {"test_a.py": TESTS})
-    prove(checkout, "long")
-    commit(checkout, {"mended": "", "cli/fix.py": "import click"})
-    assert prove(checkout, "--carry=Only the failed tests use it.", "long") == (1, [])
-    assert prove(checkout, "long") == (0, ["call", "teardown", "interrupt"])
-    result = Record(checkout).results["long"]
-    assert result.failures
-    assert result.carries
+def test_neither_a_failure_nor_the_long_tests_are_carried_over(checkout):
+    commit(checkout, {"test_a.py": TESTS, "mended": "", ".cache/chaos-fails": ""})
+    assert prove(checkout, "chaos", "long")[0] == 1
+    commit(checkout, {"cli/fix.py": "import click"})
+    for name in "chaos", "long":
+        assert prove(checkout, "--carry=It is small.", name) == (1, [])
+        assert Record(checkout).state_of(name) == "outdated"
 
 
 def test_nothing_is_recorded_for_uncommitted_code(checkout):
