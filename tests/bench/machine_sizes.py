@@ -2,7 +2,7 @@
 
 That *ceiling* is computed, and no large machine is needed. The storage process holds one interpreter lock, so it can
 use about one core. Its CPU time for a request therefore limits the cluster: the event loop alone gives an upper bound,
-and all its threads give a lower one. The figure that is compared is the lower one.
+and all its threads give a lower one. The figure in the table is the lower one.
 """
 
 import contextlib
@@ -21,7 +21,6 @@ from cli.serve.supervisor import STORAGE_NAME, find_children
 from tests.bench import versus
 from tests.bench.core import GIB, KIB, MIB
 from tests.bench.minio import fresh_minio
-from tests.bench.paired import check_out
 from tests.support.e2e.client import client_of
 from tests.support.e2e.gateways import gateways_of
 from tests.support.e2e.process_usage import (
@@ -32,7 +31,6 @@ from tests.support.e2e.process_usage import (
 )
 from tests.support.waiting import block_until
 
-VERSION_1_3 = "352f161f"
 _WORKERS_AT_REST = 8
 _SETTLING_SECONDS = 45
 _RESTING_SECONDS = 60
@@ -45,31 +43,31 @@ _STORAGE_NICENESS = 8  # so that requests queue there and share commits, as on a
 
 @attrs.frozen
 class Figure:
-    """A measurement of this checkout, that with which it is compared, and the bound of their ratio."""
+    """A measurement of this checkout, and perhaps that of MinIO with the bound of their ratio."""
 
     title: str
     ours: float
-    theirs: float
-    bound: str
+    theirs: float | None = None
+    bound: str = ""
 
 
 def compare(chosen, bench, pairs):
     """Runs the chosen cases, and prints a table of their medians."""
-    source = bench.scratch / "1.3"
-    check_out(VERSION_1_3, source)
-    former = attrs.evolve(bench, source=source)
     found = defaultdict(list)
     for number in pairs:
         for name in chosen:
-            for figure in CASES[name](bench, former, is_ours_first=bool(number % 2)):
+            for figure in CASES[name](bench, is_ours_first=bool(number % 2)):
                 print(json.dumps(attrs.asdict(figure), ensure_ascii=False), flush=True)
                 found[figure.title].append(figure)
     print(
-        "\n| figure | here | other | ratio | least … most | aim |\n|---|---:|---:|---:|---:|---:|"
+        "\n| figure | here | MinIO | ratio | least … most | aim |\n|---|---:|---:|---:|---:|---:|"
     )
     for title, figures in found.items():
-        ratios = [figure.ours / figure.theirs for figure in figures]
         ours = statistics.median(figure.ours for figure in figures)
+        if figures[0].theirs is None:
+            print(f"| {title} | {ours:.4g} | | | | |")
+            continue
+        ratios = [figure.ours / figure.theirs for figure in figures]
         theirs = statistics.median(figure.theirs for figure in figures)
         print(
             f"| {title} | {ours:.4g} | {theirs:.4g} | {statistics.median(ratios):.2f} "
@@ -77,29 +75,20 @@ def compare(chosen, bench, pairs):
         )
 
 
-def _rest(bench, former, **_):
+def _rest(bench, **_):
     """Idle stores do not disturb each other, so all are measured at once."""
-    single = {"drives": 1, "stays_quiet": True, "NODE_WORKERS": _WORKERS_AT_REST}
-    three = {"stays_quiet": True, "workers": _WORKERS_AT_REST}
-    with bench.fresh_node(GIB, **single) as ours:
-        with contextlib.ExitStack() as stack:
-            minio = fresh_minio(bench, nodes=1, drives=1, tls=False, needed_bytes=0)
-            minio = stack.enter_context(minio)
-            others = [
-                stack.enter_context(store)
-                for store in (
-                    former.fresh_node(**single),
-                    bench.fresh_cluster(**three),
-                    former.fresh_cluster(**three),
-                )
-            ]
+    with bench.fresh_node(GIB, drives=1, stays_quiet=True, NODE_WORKERS=_WORKERS_AT_REST) as ours:
+        with (
+            fresh_minio(bench, nodes=1, drives=1, tls=False, needed_bytes=0) as minio,
+            bench.fresh_cluster(stays_quiet=True, workers=_WORKERS_AT_REST) as cluster,
+        ):
             time.sleep(_SETTLING_SECONDS)
-            single_now, single_then, three_now, three_then = _measure_cpu_percent([ours, *others])
+            single, three = _measure_cpu_percent([ours, cluster])
             minio_mib = occupied_mib(minio.list_processes())
-        yield Figure("one drive at rest, % of a core; 1.3", single_now, single_then, "≤ 0.1")
-        yield Figure("three nodes at rest, % of a core; 1.3", three_now, three_then, "≤ 0.15")
+        yield Figure("one drive at rest, % of a core", single)
+        yield Figure("three nodes at rest, % of a core", three)
         new_mib = occupied_mib(ours.list_processes())
-        yield Figure("one drive at rest, MiB; MinIO", new_mib, minio_mib, "≤ 1.1")
+        yield Figure("one drive at rest, MiB", new_mib, minio_mib, "≤ 1.1")
         ours.put_many("small-", 4000, 4 * KIB)
         ours.put_many("large-", 256, MIB)
         ours.get_warm("large-", 256, 32)
@@ -107,7 +96,9 @@ def _rest(bench, former, **_):
         block_until(lambda: not gateways_of(ours.node), 3 * QUIET_SECONDS)
         time.sleep(_SETTLING_SECONDS)
         used_mib = occupied_mib(ours.list_processes())
-        yield Figure("the same after a load, MiB; a new MinIO", used_mib, minio_mib, "≤ 1.1")
+        yield Figure(
+            "the same after a load, against a new MinIO, MiB", used_mib, minio_mib, "≤ 1.1"
+        )
 
 
 def _measure_cpu_percent(stores):
@@ -119,28 +110,16 @@ def _measure_cpu_percent(stores):
     return [100 * (b - a) / _RESTING_SECONDS for a, b in zip(before, read(), strict=True)]
 
 
-def _ceiling(bench, former, *, is_ours_first):
+def _ceiling(bench, **_):
     """Three machines with four drives each. Three nodes have three gateways each.
 
     Twelve nodes have none, because two cores cannot run that many processes. Their storage processes also serve the
     clients, so their ceiling is understated.
     """
-    stores = {
-        "three": lambda: bench.fresh_cluster(2 * GIB, drives=12, workers=4),
-        "1.3": lambda: former.fresh_cluster(2 * GIB, drives=12, workers=3),
-        "twelve": lambda: bench.fresh_cluster(2 * GIB, drives=12, nodes=12),
-    }
-    ceilings = {}
-    for name in stores if is_ours_first else reversed(stores):
-        with stores[name]() as store:
-            ceilings[name] = _measure_ceilings(store)
-    for title, then in ceilings["1.3"].items():
-        three = ceilings["three"][title]
-        twelve = ceilings["twelve"][title]
-        yield Figure(f"ceiling of three nodes, PUTs of {title}; 1.3", three, then, "≥ 1.25")
-        yield Figure(
-            f"ceiling of twelve nodes, PUTs of {title}; three of 1.3", twelve, then, "≥ 2.5"
-        )
+    for name, shape in ("three", {"workers": 4}), ("twelve", {"nodes": 12}):
+        with bench.fresh_cluster(2 * GIB, drives=12, **shape) as store:
+            for title, ceiling in _measure_ceilings(store).items():
+                yield Figure(f"ceiling of {name} nodes, PUTs of {title}", ceiling)
 
 
 def _measure_ceilings(store):
@@ -207,13 +186,13 @@ def _measure_cores(processes, work):
     return result, used[0] / seconds, used[1] / seconds
 
 
-def _bodies(bench, _former, *, is_ours_first):
+def _bodies(bench, *, is_ours_first):
     servers = [versus.OURS, versus.MINIO] if is_ours_first else [versus.MINIO, versus.OURS]
     for cell, bound in (("three-https:get-16m", "≥ 0.75"), ("three-http:mixed-10m", "≥ 0.7")):
         setup = versus.choose_setup(cell)
         samples = {server: versus.measure_server(bench, server, setup)[0] for server in servers}
         ours = samples[versus.OURS]
-        title = f"{ours.setup}, {ours.request}, per second; MinIO"
+        title = f"{ours.setup}, {ours.request}, per second"
         yield Figure(title, ours.ops, samples[versus.MINIO].ops, bound)
 
 
