@@ -51,6 +51,7 @@ def test_without_a_terminal_the_other_ways_to_give_a_passphrase_are_named(
     assert not backup.exists()
 
 
+@pytest.mark.long
 def test_a_backup_opens_with_its_passphrase_alone(state, monkeypatch):
     monkeypatch.setattr("cluster.state.backup._cipher", cache(_cipher))  # scrypt is slow
     backup = collect_backup(state, NOW_MS)
@@ -134,12 +135,14 @@ def test_a_new_backup_has_the_passphrase_that_an_editor_shows(state, tmp_path):
     assert restore(tmp_path, STORECTL_PASSPHRASE=PASSPHRASE).exit_code == 0
 
 
+@pytest.mark.long
 def test_a_former_backup_with_a_bom_opens_with_the_visible_passphrase(state, tmp_path):
     data = encrypt_backup(collect_backup(state, NOW_MS), f"\ufeff{PASSPHRASE}")
     (tmp_path / "backup").write_bytes(data)
     assert restore(tmp_path, STORECTL_PASSPHRASE=PASSPHRASE).exit_code == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "content",
     [

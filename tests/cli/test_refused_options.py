@@ -28,6 +28,7 @@ def test_a_private_key_among_trusted_certificates_is_not_sent(tmp_path, command)
     assert "and no key" in result.output
 
 
+@pytest.mark.long
 def test_a_new_node_with_a_token_but_no_seed_forms_no_store_of_its_own(tmp_path):
     (drive := tmp_path / "drive").mkdir()
     (tmp_path / "token").write_text("token")

@@ -71,6 +71,7 @@ def test_a_run_goes_on_after_a_failure_and_the_next_repeats_only_that(checkout):
     assert (result.outcome, result.failures) == ("passed when repeated", (result.commit,))
 
 
+@pytest.mark.long
 def test_a_test_that_has_passed_is_repeated_only_for_another_product(checkout):
     names = ["good", "call", "teardown", "interrupt"]
     commit(checkout, {"test_a.py": TESTS})
@@ -92,6 +93,7 @@ def test_a_result_holds_until_the_product_changes_in_more_than_its_version(check
     assert Record(checkout).state_of("sim") == "outdated"
 
 
+@pytest.mark.long
 def test_a_result_is_carried_over_a_change_only_with_a_reason_and_by_name(checkout):
     assert prove(checkout, "--carry=It is harmless.", "chaos") == (1, [])  # it has never run
     prove(checkout, "sim", "chaos")

@@ -90,6 +90,7 @@ async def absent_drive(rng, trace, *, is_needed):
         assert ("may need" in refusal) == is_needed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_needed", [False, True])
 def test_an_absent_drive_without_a_vote_loses_its_position_only_if_no_object_needs_it(is_needed):
     simulate(partial(absent_drive, is_needed=is_needed), seed=1)
@@ -144,6 +145,7 @@ async def old_disk_in_the_place_of_the_new_one(rng, trace, *, held_step):
         await require_readable(world, bucket)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("held_step", [no_vote, no_completion], ids=["copying", "voting"])
 def test_a_node_on_its_old_disk_does_not_drop_the_new_one(held_step):
     simulate(partial(old_disk_in_the_place_of_the_new_one, held_step=held_step), seed=1)

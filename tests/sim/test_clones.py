@@ -111,6 +111,7 @@ MUTANTS = {
 }  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", MUTANTS)
 def test_each_safeguard_is_needed(name):
     case, *edit = MUTANTS[name]

@@ -342,6 +342,7 @@ MUTANTS = {
 }  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_safeguard_holds_and_its_mutant_is_caught(name):
     scenario, output, mutant = MUTANTS[name]

@@ -125,6 +125,7 @@ async def drive_that_returns(rng, trace, *, hears_that_it_left):
         world.oracle.check_invariants()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hears_that_it_left", [True, False])
 def test_a_drive_that_returns_to_the_system_set_brings_nothing_back(hears_that_it_left):
     scenario = partial(drive_that_returns, hears_that_it_left=hears_that_it_left)

@@ -79,13 +79,14 @@ FAULTS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("size", "fault"),
     [
         *((SMALL, fault) for fault in sorted(FAULTS)),
         (LARGE, "stuck"),
-        pytest.param(LARGE, "dead", marks=pytest.mark.long),
-        pytest.param(LARGE, "silent", marks=pytest.mark.long),
+        (LARGE, "dead"),
+        (LARGE, "silent"),
     ],
 )
 def test_a_node_that_fails_in_the_middle_is_soon_left_out(fault, size):
@@ -131,9 +132,10 @@ async def put_for(world, seconds, size=SMALL):
     return zip(*results, strict=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seconds",
-    [0.3, pytest.param(1.9, marks=pytest.mark.long), pytest.param(20.0, marks=pytest.mark.long)],
+    [0.3, 1.9, 20.0],
 )
 def test_a_limping_drive_does_not_set_the_pace_and_is_used_again_when_it_recovers(seconds):
     async def work(world):
@@ -186,6 +188,7 @@ def test_a_machine_with_slower_disks_does_not_weaken_the_code():
     run(work, THREE)
 
 
+@pytest.mark.long
 def test_the_slowest_of_similar_disks_is_kept_although_buffers_hide_the_times_of_the_others():
     async def work(world):
         for node in world.nodes[1:]:

@@ -127,9 +127,8 @@ async def every_kind_of_body(rng, trace, *, old, new):
         assert world.oracle.unreferenced() + world.oracle.differences() == []
 
 
-@pytest.mark.parametrize(
-    ("old", "new"), [((1, 0), (2, 1)), pytest.param((4, 2), (2, 1), marks=pytest.mark.long)]
-)
+@pytest.mark.long
+@pytest.mark.parametrize(("old", "new"), [((1, 0), (2, 1)), ((4, 2), (2, 1))])
 def test_every_kind_of_body_is_recoded_and_its_old_shards_go(old, new):
     simulate(partial(every_kind_of_body, old=old, new=new), seed=1)
 
@@ -146,6 +145,7 @@ async def write_beside_a_full_drive(rng, trace):
         assert await read_all(world.store, bucket, b"key") == content(LARGE)
 
 
+@pytest.mark.long
 def test_a_body_with_fewer_data_shards_is_recoded_when_the_cause_has_passed():
     simulate(write_beside_a_full_drive, seed=1)
 
@@ -211,6 +211,7 @@ async def rows_that_no_drive_can_supply(rng, trace):
         assert await find_unreadable(world.core, 10, with_shards=True) == ([], True)
 
 
+@pytest.mark.long
 def test_corrupt_rows_hold_up_nothing_and_can_be_given_up():
     simulate(rows_that_no_drive_can_supply, seed=1)
 
@@ -246,6 +247,7 @@ async def damage_beside_a_dead_drive(rng, trace):
         await give_up()
 
 
+@pytest.mark.long
 def test_a_dead_drive_that_could_save_an_object_is_awaited_until_it_is_retired():
     simulate(damage_beside_a_dead_drive, seed=1)
 
@@ -465,6 +467,7 @@ MUTANTS = {
 }  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_scenario_is_safe(name):
     simulate(MUTANTS[name][0], seed=1)
@@ -515,6 +518,7 @@ async def download_of_a_recoded_object(rng, trace, *, newer_versions):
 
 
 # Behind 17 newer ones, the version moves to a spill register.
-@pytest.mark.parametrize("newer_versions", [pytest.param(0, marks=pytest.mark.long), 17])
+@pytest.mark.long
+@pytest.mark.parametrize("newer_versions", [0, 17])
 def test_a_download_goes_on_when_its_object_has_been_recoded(newer_versions):
     simulate(partial(download_of_a_recoded_object, newer_versions=newer_versions), seed=1)

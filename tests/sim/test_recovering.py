@@ -33,6 +33,7 @@ from tests.support.sim.scripted import Plan
 pytestmark = pytest.mark.sim
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name",
     [
@@ -99,6 +100,7 @@ async def old_members_return(rng, trace):
         assert not survivor.core.excluded.is_set()
 
 
+@pytest.mark.long
 def test_old_members_that_return_change_nothing(monkeypatch):
     simulate(old_members_return, seed=1)
     usual = forced_recovery.plan_recovery
@@ -183,6 +185,7 @@ async def garbage_waits(rng, trace):
         assert rows_left <= rows - 2
 
 
+@pytest.mark.long
 def test_no_garbage_is_collected_until_the_operator_resumes_it():
     simulate(garbage_waits, seed=1)
 
@@ -270,10 +273,12 @@ async def replaced_while_away(rng, trace, *, is_older, holders):
         assert (position.previous is not None) == (len(holders) >= 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_older", [False, True])
 def test_a_past_recovery_gives_up_no_shard_that_a_body_needs(is_older):
     simulate(partial(replaced_while_away, is_older=is_older, holders=(1, 2)), seed=1)
 
 
+@pytest.mark.long
 def test_a_body_that_the_absent_drive_cannot_save_does_not_hold_up_its_successor():
     simulate(partial(replaced_while_away, is_older=True, holders=(2,)), seed=1)

@@ -217,6 +217,7 @@ SLOW = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[pytest.mark.long] * (name in SLOW)) for name in MUTANTS]
 )
@@ -227,6 +228,7 @@ def test_each_safeguard_is_needed(name):
         find_violation(partial(in_quiet_world, story), [1], "I40")
 
 
+@pytest.mark.long
 def test_a_member_is_succeeded_only_when_no_object_needs_it():
     scenario = partial(
         in_quiet_world, lose_a_member_that_an_object_needs, make_world=ThreePodsOfTwoDrives

@@ -44,6 +44,7 @@ MUTANTS = {
 }  # fmt: skip
 
 
+@pytest.mark.long
 def test_a_history_that_arrives_in_any_order_fills_registers_of_bounded_size():
     async def main(rng, trace):
         async with trio.open_nursery() as nursery:

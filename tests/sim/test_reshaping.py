@@ -20,6 +20,7 @@ renewal = partial(scenario, shape=(3, 2, 2, 1), episodes=[["renew_drives"]])
 outage = partial(scenario, shape=(3, 2, 4, 2), episodes=[["add_drives", "switch_off"]])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", [growth, outage], ids=["growth", "outage"])
 def test_the_status_is_true_in_the_middle_of_a_move(case):
     sweep(case, [0])

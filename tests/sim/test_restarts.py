@@ -67,6 +67,7 @@ class Client:
         await trio.sleep(0.5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_slow_node", [False, True])
 def test_a_rolling_restart_under_load_fails_no_request(has_slow_node):
     """The shards of a slow node are always in flight, or left out."""

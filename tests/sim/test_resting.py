@@ -82,6 +82,7 @@ def test_an_idle_cluster_makes_few_rpcs_and_rarely_wakes(monkeypatch):
     assert 0 < steps.counts.total() / node_minutes < 60, steps.counts
 
 
+@pytest.mark.long
 def test_the_survivors_of_an_outage_come_to_rest_and_repair_when_it_ends(monkeypatch):
     rpcs = count_rpcs(monkeypatch)
 

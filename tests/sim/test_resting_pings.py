@@ -59,6 +59,7 @@ def test_idle_nodes_ping_each_other_four_times_a_minute(monkeypatch):
     assert 3 * directed_pairs <= requests["Ping"] <= 5 * directed_pairs
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [100, 105, 110])
 def test_the_pings_rest_during_a_long_outage_and_the_return_shows_at_once(seconds):
     async def work(world, core, bucket):

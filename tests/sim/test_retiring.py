@@ -62,6 +62,7 @@ async def retire(rng, trace, *, is_dead):
         await check()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_dead", [False, True])
 def test_a_node_is_emptied_while_clients_go_on(is_dead):
     simulate(lambda rng, trace: retire(rng, trace, is_dead=is_dead), seed=1)

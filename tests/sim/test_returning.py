@@ -77,6 +77,7 @@ async def read_after_a_lost_commit(rng, trace):
         assert await read() == (2, 1)
 
 
+@pytest.mark.long
 def test_a_drive_that_votes_after_it_lost_a_commit_is_caught(monkeypatch):
     simulate(read_after_a_lost_commit, seed=1)
     monkeypatch.setattr(memory_drive, "describe_rollback", lambda **_: "")

@@ -80,6 +80,7 @@ def test_purging_a_tombstone_before_all_drives_hold_it_is_caught(monkeypatch):
     find_violation(deleted_while_a_node_is_away, [1], "I9")
 
 
+@pytest.mark.long
 def test_a_vote_from_a_failed_drive_is_caught(monkeypatch):
     def show(self, seq, reply, answer):
         if seq <= self._commits.durable:

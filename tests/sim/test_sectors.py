@@ -309,6 +309,7 @@ def test_no_lost_row_is_denied_and_the_drive_heals(scenario):
     simulate(scenario, seed=1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mutant_is_caught(name):
     scenario, *edit = MUTANTS[name]

@@ -23,6 +23,7 @@ def test_acknowledging_before_the_commit_is_caught():
     find_violation(mutant, range(150), "")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_store_without_a_safeguard_is_caught(name):
     """The simulator runs the production code, so a bug there must cause a ViolationError."""

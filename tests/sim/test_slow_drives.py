@@ -136,6 +136,7 @@ def test_hung_drives_do_not_stall_a_listing(hung):
     run(work, nodes=1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_a_limping_drive_delays_only_the_first_writes(nodes):
     async def work(world, store, bucket):

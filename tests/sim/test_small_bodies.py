@@ -179,6 +179,7 @@ RULES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rule", RULES)
 def test_the_rule_holds_and_its_mutant_is_caught(rule):
     scenario, mutant, output = RULES[rule]

@@ -36,6 +36,7 @@ async def read_without_the_second_node(world, size, key=b"key"):
     await read(store, await store.get_bucket("sim"), key, size)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("ack", "size"), [("shards", 5_000), ("node", 5_000), ("shards", STREAMED)]
 )

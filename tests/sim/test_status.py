@@ -154,6 +154,7 @@ async def test_a_failed_read_counts_the_object_although_no_drive_knew_of_its_sha
     assert await find_unreadable(core, 3, with_shards=True) == ([], True)
 
 
+@pytest.mark.long
 @in_quiet_world
 async def test_the_long_repair_queue_of_another_drive_hides_no_unreadable_object(world, core):
     await lose_shards_unnoticed(world, core)

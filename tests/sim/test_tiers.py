@@ -281,7 +281,7 @@ SAFEGUARDS = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("situation", dict.fromkeys(one for one, *_ in SAFEGUARDS.values()))
 def test_a_safeguard_holds(situation):
     simulate(situation, seed=1)
@@ -331,6 +331,7 @@ def test_a_download_continues_on_the_tier_when_the_shards_are_gone():
     simulate(run, seed=1)
 
 
+@pytest.mark.long
 def test_a_restored_version_stays_while_the_middle_of_its_copy_is_corrupt():
     async def run(rng, trace):
         async with tier_world(rng, trace) as (world, bucket):
@@ -353,6 +354,7 @@ def test_a_restored_version_stays_while_the_middle_of_its_copy_is_corrupt():
     simulate(run, seed=1)
 
 
+@pytest.mark.long
 def test_a_restored_version_is_read_without_its_tier_and_expires_only_if_its_copy_is_there():
     async def run(rng, trace):
         async with tier_world(rng, trace) as (world, bucket):

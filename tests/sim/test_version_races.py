@@ -141,6 +141,7 @@ def test_an_acknowledged_deletion_holds(move):
     at_every_access(race)
 
 
+@pytest.mark.long
 @MOVES
 def test_acknowledged_attributes_hold(move):
     async def race(key, pause_at):
@@ -155,6 +156,7 @@ def test_acknowledged_attributes_hold(move):
     at_every_access(race)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("make", [Key.put, Key.upload])
 @pytest.mark.parametrize(("newer", "move"), [(1, Key.put), (2, Key.move_back)])
 def test_a_read_follows_its_version(make, newer, move):

@@ -80,6 +80,7 @@ async def named(world):
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("error_ms", [2 * HOUR_MS, -400 * DAY_MS])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_every_node_names_the_one_whose_clock_is_wrong(error_ms, restarts):
@@ -108,6 +109,7 @@ def test_clocks_that_jump_together_need_the_operator_on_a_majority():
     run(scenario)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way_out", ["set back", "accept"])
 def test_a_node_that_starts_after_the_others_have_jumped_shares_their_doubt(way_out):
     async def scenario(world, bucket):
@@ -126,6 +128,7 @@ def test_a_node_that_starts_after_the_others_have_jumped_shares_their_doubt(way_
     run(scenario)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_first_down", [False, True])
 def test_one_jump_and_one_start_with_its_time_make_no_trusted_majority(is_first_down):
     async def scenario(world, bucket):
@@ -168,7 +171,8 @@ def test_a_common_jump_outlasts_restarts_in_turn_that_forget_it():
     run(scenario)
 
 
-@pytest.mark.parametrize("error_ms", [60_000, pytest.param(-60_000, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("error_ms", [60_000, -60_000])
 def test_clocks_that_jump_together_are_trusted_after_as_long_as_the_jump(error_ms):
     async def scenario(world, bucket):
         world.set_clocks(NODES, error_ms)

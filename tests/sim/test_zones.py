@@ -88,7 +88,8 @@ async def lose(world, zone):
     await world.settle()
 
 
-@pytest.mark.parametrize("names_zones_last", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("names_zones_last", [False, True])
 def test_each_of_three_zones_may_be_lost(monkeypatch, names_zones_last):
     async def main(rng, trace):
         quiet = quiet_world(rng, trace, delay=0.001, commit=0.001, make_world=ZonedWorld)

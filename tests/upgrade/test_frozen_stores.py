@@ -76,6 +76,7 @@ def test_a_frozen_store_can_be_read_and_changed(tmp_path, store):
             assert s3.get_object(Bucket=bucket, Key=key)["Body"].read() == pattern(size)
 
 
+@pytest.mark.long
 def test_a_frozen_store_survives_the_loss_of_a_drive(tmp_path, store):
     with running_frozen_store(tmp_path, store, without_drive=1) as node:
         assert_unchanged(json.loads((tmp_path / CONTENTS).read_text()), describe_store(node))

@@ -73,6 +73,7 @@ def hash_files(node):
     }
 
 
+@pytest.mark.long
 @pytest.mark.e2e
 def test_a_downgrade_works_until_the_level_rises(tmp_path, monkeypatch):
     monkeypatch.setenv("STORECTL_ADMIN_METRICS_PUBLIC", "true")

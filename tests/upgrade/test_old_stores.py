@@ -64,6 +64,7 @@ def run_command(node, directory, *arguments):
     return status, " ".join(output.read_text().split())
 
 
+@pytest.mark.long
 @pytest.mark.e2e
 @pytest.mark.parametrize("command", COMMANDS)
 @pytest.mark.parametrize("store", WAYS)
@@ -97,6 +98,7 @@ def test_an_old_store_is_refused_and_stays_as_it_is(tmp_path, store, command):
     assert describe_tree(root) == before
 
 
+@pytest.mark.long
 @pytest.mark.e2e
 @pytest.mark.parametrize("store", WAYS)
 def test_the_secrets_of_an_old_store_are_backed_up_but_not_restored(tmp_path, store):

@@ -164,6 +164,7 @@ def test_a_policy_with_half_a_surrogate_pair_can_be_exported(read):
     assert read(format_yaml(Declaration(policies={"odd": policy}))).policies == {"odd": policy}
 
 
+@pytest.mark.long
 @given(strategies.text() | strategies.text("\u201c\u201d\xa0\x85\u2028\ufeff\n a<"))
 def test_every_exported_text_is_read_back(text):
     assert parse_yaml(format_yaml({text: text}).encode()) == {text: text}

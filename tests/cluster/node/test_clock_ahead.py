@@ -10,7 +10,7 @@ from tests.support.objects.local_store import noise, put_request, read_all
 HOUR = 3_600_000
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("ahead_ms", [HOUR, 400 * 24 * HOUR])
 async def test_the_first_writes_after_a_start_succeed(tmp_path, ahead_ms):
     config = Config(

@@ -30,6 +30,7 @@ async def wait_until_removed(machine, drive):
             await trio.sleep(0.1)
 
 
+@pytest.mark.long
 async def test_an_empty_disk_replaces_a_dead_one_even_across_a_restart(machine):
     async with machine.running():
         bucket = await machine.node.store.create_bucket("kept", owner="o", attributes=b"")
@@ -57,6 +58,7 @@ async def test_an_empty_disk_replaces_a_dead_one_even_across_a_restart(machine):
         assert await read_all(machine.node.store, bucket, b"small") == noise(100)
 
 
+@pytest.mark.long
 async def test_a_drive_with_a_damaged_index_gets_a_new_identity_and_keeps_its_shards(machine):
     async with machine.running():
         bucket = await machine.node.store.create_bucket("kept", owner="o", attributes=b"")
@@ -94,6 +96,7 @@ def damage_pages(index):
     index.write_bytes(data)
 
 
+@pytest.mark.long
 async def test_an_added_directory_is_found_although_the_start_arguments_omit_it(machine):
     new = machine.root / "elsewhere"
     new.mkdir()
@@ -115,6 +118,7 @@ async def test_an_added_directory_is_found_although_the_start_arguments_omit_it(
     ]
 
 
+@pytest.mark.long
 async def test_an_impossible_replacement_is_refused_with_advice(machine):
     async with machine.running():
         rows = await machine.ask("/drives")
@@ -178,6 +182,7 @@ async def test_all_dead_drives_can_be_replaced_by_one_command(machine):
         assert (refused["drive"], "does not exist" in refused["reason"]) == (rows[4]["drive"], True)
 
 
+@pytest.mark.long
 async def test_new_directories_wait_as_spares_until_they_get_a_position(machine):
     machine.drives = 2  # 1+1
     async with machine.running():
@@ -196,6 +201,7 @@ async def test_new_directories_wait_as_spares_until_they_get_a_position(machine)
         assert {row["state"] for row in await machine.ask("/drives")} == {"active"}
 
 
+@pytest.mark.long
 async def test_a_drive_is_drained_while_it_serves_and_then_removed(machine):
     async with machine.running():
         bucket = await machine.node.store.create_bucket("kept", owner="o", attributes=b"")
@@ -231,6 +237,7 @@ async def test_an_unused_drive_is_removed_at_once(machine):
         assert (status, "has left this node" in content["error"]) == (400, True)
 
 
+@pytest.mark.long
 async def test_a_seventh_drive_is_planned_and_filled_and_the_set_stays_one_row(machine):
     async with machine.running():
         bucket = await machine.node.store.create_bucket("kept", owner="o", attributes=b"")

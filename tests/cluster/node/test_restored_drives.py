@@ -79,6 +79,7 @@ async def test_the_current_disk_is_served_and_a_recovery_takes_nothing_from_the_
         await wait_for_states(node, ACTIVE, ACTIVE)
 
 
+@pytest.mark.long
 async def test_a_disk_that_is_mounted_late_reveals_a_copy_that_has_caught_up_in_numbers(restored):
     (restored / "disk2").rename(restored / "away")
     for _ in range(12):  # each start makes some commits

@@ -259,6 +259,7 @@ async def test_an_upload_creates_a_version_and_a_repeated_complete_returns_the_s
         assert (await complete()).version_id == made.version_id
 
 
+@pytest.mark.long
 async def test_versions_are_listed_by_key_and_age_in_pages_of_any_size(opening: Opening) -> None:
     async with opening() as store:
         bucket = await store.create_bucket("bucket", "me", b"")

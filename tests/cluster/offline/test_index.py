@@ -96,6 +96,7 @@ def test_an_index_of_another_version_is_unreadable(tmp_path):
         ReadOnlyIndex(root)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["garbage", "zeros", "bit", "misdirected"])
 def test_the_rows_below_destroyed_inner_pages_are_found(tmp_path, fault):
     root = make_index(tmp_path, checkpoint=True)

@@ -26,6 +26,7 @@ pytestmark = pytest.mark.e2e
 PLACE = Place(settings=NO_RESERVE | {"STORECTL_ADMIN_LISTEN": "127.0.0.1:0"})
 
 
+@pytest.mark.long
 def test_an_operator_needs_nothing_but_one_endpoint(tmp_path):
     with running_cluster(tmp_path, place_of=lambda _: PLACE) as cluster:
         first, second, third = cluster.nodes

@@ -122,6 +122,7 @@ def test_two_drives_vanish_under_load_and_nothing_is_lost(tmp_path):
         client.close()
 
 
+@pytest.mark.long
 def test_a_restart_with_missing_drives_serves_and_says_what_to_do(tmp_path):
     with running_node(tmp_path) as node:
         with Load(node) as load:
@@ -158,6 +159,7 @@ def states(node):
     return sorted(drive.state for drive in send_request(node.state, GetClusterStatus()).drives)
 
 
+@pytest.mark.long
 def test_a_drive_that_returns_is_used_again(tmp_path):
     with running_node(tmp_path) as node:
         with Load(node, pause=0.4) as load:
@@ -179,6 +181,7 @@ def test_a_drive_that_returns_is_used_again(tmp_path):
         client.close()
 
 
+@pytest.mark.long
 def test_a_start_with_too_few_drives_answers_503_and_recovers(tmp_path):
     with running_node(tmp_path) as node:
         with Load(node) as load:
@@ -208,6 +211,7 @@ def test_a_start_with_too_few_drives_answers_503_and_recovers(tmp_path):
         client.close()
 
 
+@pytest.mark.long
 @pytest.mark.mounts
 def test_two_read_only_drives_do_not_affect_clients_and_recover(tmp_path):
     """The drives change before a start, because a file system with files open for writing cannot become read-only."""
@@ -277,6 +281,7 @@ def _flip(path, rng):
         file.write(bytes([byte ^ 1 << rng.randrange(8)]))
 
 
+@pytest.mark.long
 @pytest.mark.mounts
 def test_full_drives_refuse_cleanly_and_deletes_free_space(tmp_path):
     node = NodeProcess(tmp_path, 6, "AKFULL", "a-secret-for-the-full-drives", settings={})

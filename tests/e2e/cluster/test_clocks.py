@@ -47,6 +47,7 @@ def delete_locked(node, version):
         return status, b"storectl node accept-clock" in body
 
 
+@pytest.mark.long
 def test_a_boot_with_a_clock_that_is_ahead_ends_no_retention(tmp_path):
     clock = Clock(tmp_path / "clock", 0)
     with running_node(tmp_path, arguments=("--workers=1",), wrapper=clock.wrapper) as node:

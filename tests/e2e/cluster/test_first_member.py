@@ -44,9 +44,8 @@ def read_peer_address(node):
     return entry["address"]
 
 
-@pytest.mark.parametrize(
-    "command", [("node", "start"), pytest.param(("server",), marks=pytest.mark.long)]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("command", [("node", "start"), ("server",)])
 def test_one_directory_becomes_a_cluster_and_a_later_member_remains_as_the_only_node(
     tmp_path, command
 ):

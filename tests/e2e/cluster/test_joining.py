@@ -117,6 +117,7 @@ def test_an_unusable_token_is_refused(tmp_path, first, token_file):
     assert "`storectl node token` prints one" in log
 
 
+@pytest.mark.long
 def test_a_node_whose_clock_is_far_off_has_to_wait(tmp_path, first, token_file):
     script = tmp_path / "fast_clock.py"
     script.write_text(FAST_CLOCK)

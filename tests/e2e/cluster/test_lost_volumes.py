@@ -99,11 +99,12 @@ def wait_warned(node, text):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "losses",
     [
         [VOLUMES, ("state", "drive2")],
-        pytest.param([DRIVES, VOLUMES, ("drive1",)], marks=pytest.mark.long),
+        [DRIVES, VOLUMES, ("drive1",)],
     ],
     ids=str,
 )

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.e2e
 LARGE = random.Random(2).randbytes(20 << 20)  # its shards wait for dedicated connections
 
 
+@pytest.mark.long
 def test_the_stop_checks_notice_a_lost_disk_at_once(tmp_path):
     with running_cluster(tmp_path) as cluster:
         first, second, _ = cluster.nodes

@@ -63,6 +63,7 @@ def test_a_session_begins_with_a_password_and_ends_when_its_user_is_disabled(con
     expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
 
 
+@pytest.mark.long
 def test_users_see_only_what_they_may_use(console, node):
     page = console.page
     send_request(node.state, iam.SetPolicy("watching", WATCHING))
@@ -82,6 +83,7 @@ def test_users_see_only_what_they_may_use(console, node):
     assert not {"Overview", "Nodes and drives"} & set(navigation(console).all_inner_texts())
 
 
+@pytest.mark.long
 def test_the_logs_follow_requests_and_show_hostile_names_as_text(console, node):
     page = console.page
     console.sign_in(node)

@@ -62,6 +62,7 @@ def json_lines(node, *words, status=0):
     return [json.loads(line) for line in done.stdout.splitlines()]
 
 
+@pytest.mark.long
 def test_who_deleted_or_changed_this(console, cluster, node):
     first, second, _ = cluster.nodes
     fill_bucket(first, "papers", {"2026/a.pdf": b"", "2026/b.pdf": b"", "2027/c.pdf": b""})
@@ -116,6 +117,7 @@ def test_who_deleted_or_changed_this(console, cluster, node):
         cluster.wait_connected()
 
 
+@pytest.mark.long
 def test_why_was_this_request_denied_or_slow(console, cluster, node, page):
     first = cluster.nodes[0]
     fill_bucket(first, "office", {"payroll": b""})
@@ -161,6 +163,7 @@ def put_slowly(client, path):
     return response.getheader("x-amz-request-id")
 
 
+@pytest.mark.long
 def test_what_takes_the_space(console, cluster, node, page):
     first = cluster.nodes[0]
     fill_bucket(first, "media", {"top": bytes(KIB), "docs/a": bytes(2 * KIB)})
@@ -191,6 +194,7 @@ def test_what_takes_the_space(console, cluster, node, page):
     expect(bars).to_have_text(["2026/50 KiB", "2027/10 KiB"])
 
 
+@pytest.mark.long
 def test_where_is_this_object(console, cluster, node, page):
     keys = ["a/b/c/Invoice-4711.pdf", "a/invoice-4711.txt", "a/other", "z/old-invoice-4711"]
     fill_bucket(cluster.nodes[0], "archive", dict.fromkeys(keys, b"x"))

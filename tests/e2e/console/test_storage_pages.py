@@ -91,6 +91,7 @@ def download(page, start):
     return started.value
 
 
+@pytest.mark.long
 def test_files_are_uploaded_and_never_replaced_without_asking(console, page, node, tmp_path):
     console.visit("/buckets")
     page.get_by_role("button", name="Create bucket").first.click()
@@ -146,6 +147,7 @@ def test_a_refused_upload_says_why_and_can_be_retried(console, page, node, tmp_p
     console.press("Close the uploads")
 
 
+@pytest.mark.long
 def test_hostile_names_are_shown_read_and_deleted_as_they_are(console, page, node):
     shown = {
         "..": "..",
@@ -212,6 +214,7 @@ def test_objects_never_run_in_the_origin_of_the_console(console, page, node):
     assert saved.path().read_bytes() == SCRIPT
 
 
+@pytest.mark.long
 def test_long_listings_have_pages_and_a_bucket_can_be_deleted_with_them(console, page, node):
     fill_bucket(node, "many", {f"{number:03}": b"" for number in range(103)})
     console.visit("/objects/many")
@@ -249,6 +252,7 @@ def test_a_directory_is_renamed_and_an_object_whose_name_is_taken_stays(console,
     assert contents(node, "tidy") == {"old/a": b"1", "new/b/c": b"2", "new/a": b"other"}
 
 
+@pytest.mark.long
 def test_the_null_version_is_never_lost_without_asking(console, page, node):
     fill_bucket(node, "paused", {})
     for versioning in VERSIONING, VERSIONING.replace(b"Enabled", b"Suspended"):
@@ -272,6 +276,7 @@ def test_the_null_version_is_never_lost_without_asking(console, page, node):
     page.keyboard.press("Escape")
 
 
+@pytest.mark.long
 def test_rules_are_saved_with_all_that_the_form_does_not_show(console, page, node):
     def put(prefix, days):
         body = (
@@ -305,6 +310,7 @@ def test_rules_are_saved_with_all_that_the_form_does_not_show(console, page, nod
     assert any_size.items() <= dict(stored.headers).items()
 
 
+@pytest.mark.long
 def test_a_dialog_that_is_closed_early_still_reports_its_outcome(console, page, node):
     def submit_and_close(path, label):
         held = []
@@ -329,6 +335,7 @@ def test_a_dialog_that_is_closed_early_still_reports_its_outcome(console, page, 
     submit(console, "Revoke")
 
 
+@pytest.mark.long
 def test_uploads_go_where_the_page_says_and_are_not_dropped_silently(console, page, node):
     fill_bucket(node, "partial", {"logs/a": b"", "logs2": b""})
     console.visit("/objects/partial?prefix=logs")
@@ -480,6 +487,7 @@ def test_deduplication_is_turned_on_and_shows_its_savings(console, page, node):
     console.save_picture("deduplication")
 
 
+@pytest.mark.long
 def test_the_lock_of_an_object_is_edited(console, page, node):
     send_s3(node.state, "PUT", "vault", headers={"x-amz-bucket-object-lock-enabled": "true"})
     send_s3(node.state, "PUT", "vault", "deed", body=b"text")

@@ -317,7 +317,7 @@ def test_metrics(node, client, bucket):
     assert metrics.checked >= GRPC_FAMILIES
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_only_the_storage_process_loads_the_library_and_its_memory_is_bounded(node, client, bucket):
     main = json.loads((node.state / "endpoint.json").read_text())["pid"]
     children = Path(f"/proc/{main}/task/{main}/children").read_text().split()

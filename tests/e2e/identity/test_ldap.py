@@ -313,6 +313,7 @@ def test_nobody_escapes_the_synchronization_through_a_name_that_cannot_be_used(w
     assert not any(may_write(world.node, key) for key in keys)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "disabled"),
     [("hal", {"userAccountControl": ["514"]}), ("ida", {"accountExpires": ["130000000000000000"]})],

@@ -260,6 +260,7 @@ def test_a_browser_signs_in_through_a_provider_on_another_site(node, provider, c
     expect(page.get_by_role("dialog")).to_contain_text("take away your own access")
 
 
+@pytest.mark.long
 def test_a_provider_that_goes_down_and_returns_with_a_new_key(node, provider):
     http = httpx2.Client(base_url=node.endpoint, timeout=120, trust_env=False)
 

@@ -71,6 +71,7 @@ def refusal(node, *arguments):
     return " ".join(text.split())
 
 
+@pytest.mark.long
 def test_a_change_of_the_code_is_planned_paused_resumed_after_a_crash_and_unseen_by_clients(
     tmp_path, monkeypatch
 ):

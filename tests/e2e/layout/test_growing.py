@@ -44,6 +44,7 @@ def cluster_with_unused_nodes(root, joining=2):
                     node.kill()
 
 
+@pytest.mark.long
 def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
     with cluster_with_unused_nodes(tmp_path) as cluster:
         first, second, third = cluster.nodes
@@ -98,6 +99,7 @@ def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
         assert re.search(rf"^{names[other]} +DOWN", table, re.MULTILINE)
 
 
+@pytest.mark.long
 def test_waiting_for_the_retirement_of_a_node_ends_when_it_is_cancelled(tmp_path):
     with cluster_with_unused_nodes(tmp_path, joining=1) as cluster:
         first, output = cluster.nodes[0], tmp_path / "output"

@@ -66,6 +66,7 @@ def replace(node, *named):
     assert "the new drive has all its data" in answer.stdout
 
 
+@pytest.mark.long
 def test_two_drives_of_one_node_are_replaced_and_two_others_may_be_lost(tmp_path):
     with running_node(tmp_path) as node:
         write(node)
@@ -198,6 +199,7 @@ def test_the_command_does_not_wait_for_ever_for_an_object_that_is_beyond_repair(
         block_until(lambda: all(row["is_complete"] for row in json_output(node, "drive", "list")))
 
 
+@pytest.mark.long
 def test_a_node_keeps_a_drive_that_can_record_a_retirement(tmp_path):
     with running_cluster(tmp_path, nodes=4, drives=2, erasure="2+1") as cluster:
         asked, *_, owner = cluster.nodes

@@ -96,6 +96,7 @@ def test_everything_is_carried_over_and_a_second_run_catches_up(stores, tmp_path
     assert_equal(stores, *BUCKETS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["COMPOSITE", "FULL_OBJECT"])
 def test_an_empty_last_part_and_a_bucket_key_are_carried_over(stores, kind):
     old, where = stores.old, {"Bucket": kind.lower().replace("_", "-"), "Key": "k"}
@@ -188,6 +189,7 @@ def test_what_is_not_carried_over_is_reported_and_newer_data_stays(stores, tmp_p
     assert_equal(stores, "partly")
 
 
+@pytest.mark.long
 def test_a_bucket_that_was_created_anew_does_not_empty_its_backup(stores):
     (source, target), old, new = stores.nodes, stores.old, stores.new
     old.create_bucket(Bucket="anew")
@@ -248,6 +250,7 @@ def test_a_run_that_does_not_delete_keeps_what_the_target_has_restricted(stores)
     assert_equal(stores, "narrow")
 
 
+@pytest.mark.long
 def test_the_buckets_of_other_accounts_fail_a_run_that_names_no_bucket(stores, tmp_path):
     source, target = stores.nodes
     assert (
@@ -318,6 +321,7 @@ def test_a_copy_that_is_still_held_keeps_no_newer_version_out(stores):
     assert migrate(*stores.nodes, "holding", "--delete")["findings"] == []
 
 
+@pytest.mark.long
 def test_a_bucket_that_only_the_target_has_is_kept_and_fails_a_run_that_deletes(stores):
     stores.new.create_bucket(Bucket="gone")
     stores.new.put_object(Bucket="gone", Key="key", Body=b"deleted in the source")

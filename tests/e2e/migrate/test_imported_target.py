@@ -34,6 +34,7 @@ def assert_nothing_is_undone(server):
     assert server.ask("GET", "/plain/empty", key="bob")[0] == 403
 
 
+@pytest.mark.long
 def test_only_the_buckets_that_were_not_imported_can_be_migrated(tmp_path):
     server = server_on("single", tmp_path)
     (copy,) = unpack_sample("single", tmp_path / "copy")

@@ -57,6 +57,7 @@ def count_all_but_listings(stores):
     return requests - (count_listings() - before)
 
 
+@pytest.mark.long
 def test_no_unchanged_version_is_read(stores):
     fill(stores.old)
     buckets = "locked", "plain", "suspended", "versioned"

@@ -58,6 +58,7 @@ def proxy(endpoint, tls):
             server.shutdown()
 
 
+@pytest.mark.long
 def test_a_session_is_copied_through_a_proxy(tmp_path):
     make_files(tmp_path, host=HOST)
     certificate = tmp_path / "cert.pem"

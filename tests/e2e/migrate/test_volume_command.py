@@ -44,6 +44,7 @@ def keys_in(s3, bucket):
     return {one["Key"] for one in s3.list_objects_v2(Bucket=bucket)["Contents"]}
 
 
+@pytest.mark.long
 def test_damaged_data_is_skipped_and_is_migrated_once_it_is_restored(node, s3, tmp_path):
     [drive] = drives = unpack_sample("single", tmp_path)
     damaged = {"described": "*/part.1", "parts": "*/part.7", "SHA1": "xl.meta"}

@@ -185,6 +185,7 @@ def test_a_mode_leaves_other_statements_alone_and_can_be_undone(mode, prefix):
     assert with_anonymous_mode(changed, "b", prefix, "none") == policy
 
 
+@pytest.mark.long
 def test_a_policy_that_a_migration_has_renamed_is_found_by_its_old_name():
     def held_after(line):
         mc(f"admin policy {line}")

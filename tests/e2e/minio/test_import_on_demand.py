@@ -17,7 +17,8 @@ NAMES = "a", "a-b", "a0", "b", "\x7f", "ä"
 PATHS = ["/".join(names) for depth in (1, 2, 3) for names in itertools.product(NAMES, repeat=depth)]
 
 
-@pytest.mark.parametrize("workers", ["1", pytest.param("3", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("workers", ["1", "3"])
 def test_each_operation_finds_an_untouched_key_and_the_sweep_undoes_nothing(tmp_path, workers):
     server = server_on("single", tmp_path)
     clone_key(tmp_path / "data/plain/SHA1", tmp_path / "data/small", ["one", "two"])
@@ -56,7 +57,8 @@ def test_each_operation_finds_an_untouched_key_and_the_sweep_undoes_nothing(tmp_
         assert [server.ask("GET", path)[0] for path in ("/plain/parts", "/small/one")] == [404, 404]
 
 
-@pytest.mark.parametrize("sample", ["single", pytest.param("erasure", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("sample", ["single", "erasure"])
 def test_the_store_shows_what_minio_showed_before_the_sweep_and_after_the_move(tmp_path, sample):
     server = server_on(sample, tmp_path)
     server.pause_before_import()
@@ -67,7 +69,8 @@ def test_the_store_shows_what_minio_showed_before_the_sweep_and_after_the_move(t
         assert (server.minio_files(), contents(s3)) == ({}, expected_contents(tmp_path))
 
 
-@pytest.mark.parametrize("buckets", [12, pytest.param(150, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("buckets", [12, 150])
 def test_listings_of_untouched_keys_agree_with_a_model(tmp_path, buckets):
     server, rng, keys = server_on("single", tmp_path), random.Random(buckets), {}
     for name in (f"bucket-{number}" for number in range(buckets)):
@@ -104,6 +107,7 @@ def roll_up(keys, prefix, delimiter):
     return sorted({prefix + "".join(rest.partition(delimiter or "\0")[:2]) for rest in rests})
 
 
+@pytest.mark.long
 def test_no_range_has_a_wrong_byte_whenever_the_damage_has_occurred(tmp_path):
     server = server_on("single", tmp_path)
     part = next(tmp_path.glob("data/plain/parts/*/part.3"))

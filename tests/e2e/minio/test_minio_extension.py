@@ -33,6 +33,7 @@ def node(tmp_path):
         process.kill()
 
 
+@pytest.mark.long
 def test_the_admin_client_of_minio_manages_a_node_through_its_gateways(node, tmp_path):
     audit = tmp_path / "audit.jsonl"
     node.arguments = ("--admin-listen", "127.0.0.1:0")

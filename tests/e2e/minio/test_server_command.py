@@ -188,6 +188,7 @@ main()
 """
 
 
+@pytest.mark.long
 def test_the_port_opens_before_the_node_is_loaded_and_closes_before_it_ends(tmp_path):
     address = ("127.0.0.1", free_port())
     command = [
@@ -338,6 +339,7 @@ def test_a_provider_and_its_secret_are_removed_with_their_variables(tmp_path):
                 assert names_in(node, "oidc", "has_client_secret") == has_secret
 
 
+@pytest.mark.long
 def test_the_operator_decides_on_leading_slashes_and_a_migration_carries_that_over(tmp_path):
     for name in "old", "new":
         (tmp_path / name / "data").mkdir(parents=True)

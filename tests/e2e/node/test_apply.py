@@ -159,6 +159,7 @@ def test_the_commands_of_the_guide_work(node):
     assert status_of(node, "gallery-key", secret, "PUT", "/scratch/a") == 403
 
 
+@pytest.mark.long
 def test_every_field_is_applied_exported_changed_and_pruned(node):
     (node.root / "secret").write_text("hush-the-first\n")
     apply(node, {"accounts": {"tenant": None}})
@@ -211,6 +212,7 @@ def test_every_field_is_applied_exported_changed_and_pruned(node):
     ]
 
 
+@pytest.mark.long
 def test_remotes_tiers_targets_and_access_logs_are_declared(node):
     (node.root / "secret").write_text("hush-the-first")
     (node.root / "far").write_text(node.secret_key)

@@ -100,6 +100,7 @@ def test_a_surplus_directory_is_reported_and_not_touched(tmp_path):
         assert [path.name for path in (tmp_path / "letters").iterdir()] == ["dear"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("what", ["of another cluster", "a copy"])
 def test_one_wrong_directory_is_left_alone_and_the_others_serve(tmp_path, what):
     with running_node(tmp_path, drives=4) as node:

@@ -107,6 +107,7 @@ def test_no_process_maps_a_file_of_a_drive_or_of_the_state_directory(node):
         fcntl.lockf(index, fcntl.LOCK_SH | fcntl.LOCK_NB)
 
 
+@pytest.mark.long
 def test_one_store_starts_with_one_eight_and_two_workers(tmp_path):
     with running_node(tmp_path, drives=3) as node:
         assert not find_children(node.process.pid)
@@ -304,6 +305,7 @@ def test_the_idle_connections_of_a_quiet_time_keep_no_client_from_the_gateways(t
             assert upload.getresponse().status == 200
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "kill", "kill the storage process"])
 def test_gateways_end_with_their_node(tmp_path, end):
     with (
@@ -370,6 +372,7 @@ def test_a_new_gateway_needs_no_library_and_no_dial_for_its_first_large_read(tmp
             assert tcp_connections(gateway) <= connections
 
 
+@pytest.mark.long
 def test_gateways_serve_a_cluster_through_the_loss_and_the_return_of_a_node(tmp_path):
     with running_cluster(tmp_path, drives=1, erasure="2+1", workers=2) as cluster:
         first, second, third = cluster.nodes

@@ -70,6 +70,7 @@ def test_a_lost_state_directory_heals_from_the_drives(node, tmp_path):
     assert ask(node, keys, "GET", "/kept/key") == (200, BODY)
 
 
+@pytest.mark.long
 def test_the_shares_follow_the_code_without_a_restart_and_a_retired_drive_keeps_none(node):
     def thresholds():
         files = (node.drive(number) / "key-share" for number in range(1, 5))
@@ -84,6 +85,7 @@ def test_the_shares_follow_the_code_without_a_restart_and_a_retired_drive_keeps_
     assert thresholds() == [3] * 3
 
 
+@pytest.mark.long
 def test_without_the_master_key_users_get_new_secrets_and_objects_stay(node):
     node.wait_logged("back this up")
     ann = json.loads(text_output(node, "key", "create", "ann", "--json"))
@@ -114,6 +116,7 @@ def test_without_the_master_key_users_get_new_secrets_and_objects_stay(node):
     assert ask(node, new_ann, "GET", "/kept/key") == (200, BODY)
 
 
+@pytest.mark.long
 def test_a_backup_of_the_master_key_brings_everything_back(node, tmp_path):
     passphrase, backup = tmp_path / "passphrase", tmp_path / "key.backup"
     passphrase.write_text("correct horse battery\n")
@@ -143,6 +146,7 @@ def test_a_backup_of_the_master_key_brings_everything_back(node, tmp_path):
     assert "nothing was changed" in text_output(node, "cluster", "restore", str(backup), *given)
 
 
+@pytest.mark.long
 def test_the_root_key_pair_is_rotated(node):
     old = root(node)
     new = json.loads(text_output(node, "key", "rotate", "--root", "--json"))

@@ -73,6 +73,7 @@ def audited(node, **wanted):
     return find()
 
 
+@pytest.mark.long
 def test_every_request_is_audited_and_any_node_shows_it_once(cluster):
     state, seen = cluster.nodes[0].state, []
     cursor = send_request(state, GetFeed(limit=0)).cursor
@@ -123,6 +124,7 @@ def remote(cluster, monkeypatch):
     return run_remotely
 
 
+@pytest.mark.long
 def test_a_bucket_from_its_creation_to_its_removal(cluster, remote):
     remote("bucket", "create", "shared", "--versioning")
     assert "exists already" in remote("bucket", "create", "shared", status=exits.FAILED)
@@ -195,6 +197,7 @@ def test_refused_admin_calls_are_audited_and_health_checks_are_not(cluster, remo
     assert all(record["operation"] != HEALTH.operation for record in audited(node, kind="request"))
 
 
+@pytest.mark.long
 def test_no_secret_is_in_a_bundle_or_an_audit_log(cluster, collector, tmp_path):
     node, password = cluster.nodes[0], "a password of some length"
     (tmp_path / "password").touch(0o600)

@@ -134,6 +134,7 @@ def test_replication_catches_up_on_all_that_overflowed_although_its_rules_have_c
         assert not any(one["dropped"] for one in node.status()["queues"]["backlogs"])
 
 
+@pytest.mark.long
 def test_a_scan_pauses_while_its_keys_are_refused_and_repeated_scans_are_merged(node):
     def resync():
         """Requests a scan, and returns the length of its queue."""

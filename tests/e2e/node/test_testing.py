@@ -106,6 +106,7 @@ with running_store(below=pathlib.Path({str(tmp_path)!r})) as store:
     wait_until_empty(tmp_path)
 
 
+@pytest.mark.long
 def test_a_store_that_cannot_start_says_why(tmp_path):
     with (
         pytest.raises(StoreError, match="nowhere"),
@@ -115,6 +116,7 @@ def test_a_store_that_cannot_start_says_why(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM])
 def test_a_store_in_memory_runs_until_it_is_stopped(tmp_path, stop):
     small = os.environ | {"TMPDIR": str(tmp_path)}

@@ -114,6 +114,7 @@ def test_a_node_with_gateways_outlasts_its_database_and_never_shows_the_password
     assert " bug " not in node.log.read_text()
 
 
+@pytest.mark.long
 def test_a_second_node_is_refused_and_the_first_is_fenced_once_it_has_lost_its_session(
     server, make_node
 ):
@@ -185,6 +186,7 @@ def test_the_guide(server, make_node, tmp_path, monkeypatch):
     assert not any(entries.values())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "change", ["address", "address after 1.3", "state directory", "copied state", "tables"]
 )
@@ -225,6 +227,7 @@ def test_a_node_that_may_run_on_a_dump_does_no_outbound_work(server, make_node, 
     assert restart() is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("formed_level", "way"), [(3, "`storectl cluster upgrade`"), (0, "`storectl migrate`")]
 )

@@ -39,6 +39,7 @@ def wait_healed(node):
     block_until(lambda: send_request(node.state, GetRepairStatus()).missing_shards == 0)
 
 
+@pytest.mark.long
 def test_damage_that_no_client_has_read_is_found_and_repaired(tmp_path):
     with running_node(tmp_path) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)

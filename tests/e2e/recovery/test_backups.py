@@ -181,6 +181,7 @@ def test_the_commands_of_the_guide_back_up_a_running_store(node, tmp_path, tool)
         node.wait_logged("RecoveredFromCopy")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("is_shared", "versions"),
     [(False, 1), pytest.param(True, 1, marks=LONG), pytest.param(False, 150, marks=LONG)],
@@ -263,6 +264,7 @@ def upload_parts(client, path, parts):
     assert client.ask("POST", path, document.encode(), query)[0] == 200
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_large", [False, pytest.param(True, marks=LONG)])
 def test_a_key_falls_back_to_the_version_whose_data_the_copy_has(tmp_path, is_large):
     """The copy takes the shards first, and the journal after many changes and a rewrite."""

@@ -26,6 +26,7 @@ from tests.support.waiting import block_until
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
+@pytest.mark.long
 def test_a_copy_of_a_running_node_is_refused_and_both_say_so(tmp_path):
     with running_cluster(tmp_path, drives=1, erasure="2+1") as cluster:
         fill(cluster)

@@ -28,6 +28,7 @@ def copy_in_place(node: NodeProcess) -> None:
     shutil.copytree(node.root.rename(f"{node.root}-original"), node.root)
 
 
+@pytest.mark.long
 def test_a_copy_of_a_single_node_changes_no_other_system_until_it_is_promoted(tmp_path):
     (tmp_path / "quick.toml").write_text(QUICK)
     quick = ("--config", f"{tmp_path}/quick.toml")

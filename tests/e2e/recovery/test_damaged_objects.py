@@ -51,6 +51,7 @@ def store_damaged_objects(node, client):
     return upload, files
 
 
+@pytest.mark.long
 def test_the_others_move_and_get_parity_and_the_damaged_ones_can_be_given_up(tmp_path):
     with (
         running_node(tmp_path, drives=1) as node,

@@ -78,6 +78,7 @@ def read_object(node):
         return client.ask("GET", "/kept/key")[2]
 
 
+@pytest.mark.long
 def test_the_same_command_starts_a_grown_store_without_its_first_disk(tmp_path, environment):
     with three_disks(tmp_path) as (first, second, third):
         start = ("node", "start", str(first))
@@ -111,6 +112,7 @@ def test_the_same_command_starts_a_grown_store_without_its_first_disk(tmp_path, 
         assert not any(first.iterdir())
 
 
+@pytest.mark.long
 def test_the_first_disk_is_released_only_after_the_state_directory_has_moved(tmp_path, environment):
     state = tmp_path / "system/storectl-state"
     with three_disks(tmp_path) as (first, second, _):

@@ -75,6 +75,7 @@ def test_a_live_copy_of_one_drive_is_forked_from_its_journal(tmp_path):
         assert ask(copy, "GET", "/data/key")[1] == DATA
 
 
+@pytest.mark.long
 def test_a_fork_from_a_backup_leaves_the_state_directory_of_the_original_alone(original, tmp_path):
     node, parent = original
     backup, passphrase = tmp_path / "backup", tmp_path / "passphrase"
@@ -97,6 +98,7 @@ def test_a_fork_from_a_backup_leaves_the_state_directory_of_the_original_alone(o
         assert ask(copy, "GET", "/data/key")[1] == DATA
 
 
+@pytest.mark.long
 def test_a_backup_that_does_not_open_the_drives_is_named_before_the_fork(tmp_path, monkeypatch):
     monkeypatch.setenv("STORECTL_PASSPHRASE", "a passphrase that is long enough")
     old, new, later = (f"--backup={tmp_path / name}" for name in ("old", "new", "later"))
@@ -189,6 +191,7 @@ def test_a_clone_is_forked_at_the_paths_of_the_original_only_when_told_so(origin
         shutil.copytree(tmp_path / "kept", node.root)
 
 
+@pytest.mark.long
 def test_a_fork_of_an_upgraded_store_has_all_its_contents(tmp_path):
     node = unpack_frozen_store(tmp_path, "level-3-upgraded")
     parent = json.loads(json.loads((node.drive(1) / COPIES[0]).read_text())["format"])["cluster"]

@@ -52,6 +52,7 @@ def start_on_the_old_disk(node):
     block_until(lambda: "MAY BE UNDONE" in node.storectl(*DRY_RUN).stdout)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_replaced", [False, True])
 def test_the_old_disk_waits_for_the_current_one(node, is_replaced):
     if is_replaced:
@@ -69,6 +70,7 @@ def test_the_old_disk_waits_for_the_current_one(node, is_replaced):
     assert ask(node, "GET", "/data/deleted")[0] == 404
 
 
+@pytest.mark.long
 def test_another_recovery_takes_the_old_disk_back_even_if_its_date_is_earlier(node, tmp_path):
     def serves_old_disk():
         return ask(node, "GET", "/data/deleted")[0] == 200
@@ -83,6 +85,7 @@ def test_another_recovery_takes_the_old_disk_back_even_if_its_date_is_earlier(no
     block_until(serves_old_disk, describe=node.log.read_text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_replacement", [False, True])
 def test_an_excluded_node_remembers_that_when_it_starts_alone(tmp_path, has_replacement):
     with identical_nodes(tmp_path, 3) as (first, second, third):
@@ -105,6 +108,7 @@ def test_an_excluded_node_remembers_that_when_it_starts_alone(tmp_path, has_repl
         assert ask(second, "GET", "/data")[0] == 503
 
 
+@pytest.mark.long
 def test_a_recovery_warns_that_a_rolled_back_drive_may_have_served(tmp_path):
     with running_node(tmp_path, drives=2, arguments=("--erasure=1+1",)) as node:
         assert node.stop() == exits.OK
@@ -119,6 +123,7 @@ def test_a_recovery_warns_that_a_rolled_back_drive_may_have_served(tmp_path):
         assert "IS UNDONE" in " ".join(plan.stdout.split()), plan
 
 
+@pytest.mark.long
 def test_the_old_disk_can_be_salvaged_after_a_start_beside_the_current_one(node, tmp_path):
     assert node.stop() == exits.OK
     mount(node, 2)

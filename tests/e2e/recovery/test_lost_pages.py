@@ -31,6 +31,7 @@ def list_keys(node, after=""):
     return re.findall("<Key>(.*?)</Key>", page.decode()) if status == 200 else status
 
 
+@pytest.mark.long
 def test_six_drives_with_a_bad_leaf_each_serve_everything_and_heal(tmp_path):
     with running_node(tmp_path, drives=6) as node:
         fill_and_stop(node)
@@ -48,6 +49,7 @@ def test_six_drives_with_a_bad_leaf_each_serve_everything_and_heal(tmp_path):
         assert "DriveTakenOut" not in node.log.read_text()
 
 
+@pytest.mark.long
 def test_the_old_index_is_kept_until_a_drive_with_a_misplaced_page_is_rebuilt(tmp_path):
     with running_node(tmp_path, drives=3) as node:
         fill_and_stop(node)
@@ -68,6 +70,7 @@ def test_the_old_index_is_kept_until_a_drive_with_a_misplaced_page_is_rebuilt(tm
         assert not find_unreadable(node)
 
 
+@pytest.mark.long
 def test_a_store_of_one_drive_names_what_it_has_lost_until_that_is_given_up(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         fill_and_stop(node)

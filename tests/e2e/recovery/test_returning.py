@@ -60,6 +60,7 @@ def test_a_node_of_two_workers_survives_a_stall_and_errors_of_all_disks(tmp_path
         assert write(node, "after") == 200
 
 
+@pytest.mark.long
 def test_a_faulty_drive_is_rebuilt_in_its_directory_only_while_the_others_can_fill_it(tmp_path):
     with running_node(tmp_path, drives=3) as node:
         assert write(node, "before") == 200
@@ -94,6 +95,7 @@ def test_a_store_of_one_drive_says_how_to_recover_when_index_and_journal_are_dam
         check(node, "before")
 
 
+@pytest.mark.long
 def test_objects_are_readable_again_after_more_indexes_were_damaged_than_the_code_has_parity(
     tmp_path,
 ):

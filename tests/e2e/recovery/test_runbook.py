@@ -35,6 +35,7 @@ def test_every_entry_with_commands_has_a_test():
     assert {heading for heading, commands in read_entries().items() if commands} == TESTED
 
 
+@pytest.mark.long
 @entry(BACK_UP, NEW_MACHINES, SALVAGE)
 def test_the_backup_and_the_drives_restore_a_cluster_on_new_machines(tmp_path):
     with running_cluster(tmp_path, workers=2) as cluster:

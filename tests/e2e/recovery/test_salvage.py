@@ -210,6 +210,7 @@ def test_shard_files_alone_give_their_objects_and_parts(store, tmp_path):
     assert "Objects not salvaged: unknown" in text.stdout
 
 
+@pytest.mark.long
 def test_drives_on_a_read_only_mount_are_read(store, tmp_path):
     root = store.node.root
     script = f'mount --bind {root} {root} && mount -o remount,bind,ro {root} && exec "$@"'

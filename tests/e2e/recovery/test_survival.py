@@ -62,6 +62,7 @@ def test_a_refusal_reaches_a_client_that_sends_everything_first(tmp_path):
         stranger.close()
 
 
+@pytest.mark.long
 def test_idle_clients_cannot_use_up_the_file_descriptors_that_drives_need(tmp_path):
     wrapper = ("sh", "-c", 'ulimit -n 256 && exec "$0" "$@"')
     with running_node(tmp_path, wrapper=wrapper) as node, ExitStack() as idle:

@@ -302,6 +302,7 @@ def test_identities_survive_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tm
         assert pair["secret_key"].encode() not in raw
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "answer"), [(3600, "NoSuchBucket"), (1, "ServiceUnavailable")])
 def test_when_too_few_drives_answer_cached_credentials_are_used_and_changes_fail(
     tmp_path, seconds, answer

@@ -51,6 +51,7 @@ def test_boto3(node, checksums, signature):
     session("boto3", node, checksums, signature)
 
 
+@pytest.mark.long
 def test_boto3_as_web_applications_use_it(node):
     assert node.storectl("encryption-key", "create", "shop").returncode == 0
     program = str(HERE / "boto3_web.py")

@@ -89,6 +89,7 @@ def test_a_bucket_that_expires_its_objects_becomes_no_tier(node, remote):
     run(node, *command, "--prefix=main/")
 
 
+@pytest.mark.long
 def test_a_tiered_object_reads_as_before_and_its_copy_is_deleted_with_it(node, remote):
     add_tier(node, "COLD", remote, "cold")
     ask(remote, "PUT", "/cold", VERSIONING, "versioning")
@@ -157,6 +158,7 @@ def copy_of(node, bucket, key):
     return json.loads(run(node, "object", "inspect", bucket, key, "--json"))["version"]["copy"]
 
 
+@pytest.mark.long
 def test_a_remote_that_is_down_affects_only_the_data_that_it_holds(node, remote):
     add_tier(node, "GLACIER", remote, "glacier")
     ask(node, "PUT", "/locked", headers={"x-amz-bucket-object-lock-enabled": "true"})

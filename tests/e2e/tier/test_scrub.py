@@ -46,8 +46,8 @@ def output_of(node, *command, status=0):
     return " ".join(run(node, *command, status=status).split())
 
 
+@pytest.mark.long
 @pytest.mark.e2e
-@pytest.mark.slow
 def test_losses_are_shown_everywhere_until_they_are_repaired_or_deleted(tmp_path, remote):
     with start_node(tmp_path) as node:
         add_tier(node, "COLD", remote, "scrubbed")

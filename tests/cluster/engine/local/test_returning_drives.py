@@ -142,6 +142,7 @@ async def test_a_drive_that_lost_acknowledged_commits_is_never_readmitted(machin
             await check(slots)
 
 
+@pytest.mark.long
 async def test_damage_that_an_error_left_in_the_index_is_found_before_the_drive_votes(machine):
     async with machine.open():
         pass

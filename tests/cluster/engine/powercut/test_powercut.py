@@ -38,18 +38,21 @@ def test_an_engine_without_a_sync_is_caught(tmp_path, mutant):
     assert "cut " in done.stdout, done.stderr
 
 
+@pytest.mark.long
 def test_a_power_cut_while_free_pages_become_holes_damages_nothing(tmp_path):
     done = cut(tmp_path, module="holes")
     assert done.returncode == 0, done.stdout + done.stderr
     assert " 0 broken" in done.stdout
 
 
+@pytest.mark.long
 def test_a_drive_that_returns_after_a_failed_sync_keeps_what_it_acknowledges(tmp_path):
     done = cut(tmp_path, module="failed_sync")
     assert done.returncode == 0, done.stdout + done.stderr
     assert " 0 broken" in done.stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mutant", failed_sync.MUTANTS)
 def test_a_drive_that_returns_unverified_is_caught(tmp_path, mutant):
     done = cut(tmp_path, mutant, module="failed_sync")

@@ -70,6 +70,7 @@ async def grow_and_restore(root, part="."):
     (root / "snapshot").rename(root / "first" / part)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("part", [".", "drive"])  # a drive alone is rolled back, and has no quorum
 @in_time
 async def test_a_node_from_before_the_growth_does_not_start_beside_its_peer(tmp_path, part):

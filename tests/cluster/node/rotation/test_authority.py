@@ -79,6 +79,7 @@ async def connects(credentials, target):
     return True
 
 
+@pytest.mark.long
 async def test_the_old_authority_admits_only_members_that_have_not_switched_yet(tmp_path):
     async with start(tmp_path, "first") as first:
         old, now_ms = first.member.identity, ShiftedRuntime().wall_ms()
@@ -109,6 +110,7 @@ async def test_the_old_authority_admits_only_members_that_have_not_switched_yet(
     assert [path.name for path in tmp_path.glob("*/state/*.pem.*")] == []
 
 
+@pytest.mark.long
 async def test_a_member_returns_from_the_new_backup_even_after_a_start_from_the_old_one(
     tmp_path, is_recorded
 ):
@@ -160,6 +162,7 @@ async def test_an_outdated_backup_never_silently_restores_an_authority(tmp_path,
         assert first.describe_outdated_secrets() == ""
 
 
+@pytest.mark.long
 async def test_the_backup_of_the_last_rotation_but_one_is_refused(tmp_path, is_recorded):
     async with start(tmp_path, "first") as first, start(tmp_path, "second", first):
         outdated, state = await rotate(first), first.keyring.directory

@@ -140,6 +140,7 @@ def open_escrowed_keys(node, root):
     return found
 
 
+@pytest.mark.long
 async def test_the_remains_of_deleted_records_do_not_reveal_the_previous_key(tmp_path):
     server = LocalKeyServer()
     async with start(tmp_path, "one", server) as one, start(tmp_path, "two", server, one) as two:
@@ -165,6 +166,7 @@ async def test_the_key_is_not_used_until_every_member_can_unwrap_it(tmp_path):
         assert one.rotation.record.wrapped_keys == ()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_lost", [False, True])
 async def test_the_backup_replaces_the_key_server(tmp_path, is_lost):
     server = LocalKeyServer()

@@ -97,6 +97,7 @@ async def until_step(node, step):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("left", ["state directory", "shares", "backup"])
 async def test_a_rotation_resumes_after_a_stop_at_each_step(tmp_path, left):
     store, steps = Store(tmp_path), []

@@ -328,6 +328,7 @@ def test_a_lookup_beside_a_misdirected_write_returns_no_other_rows(sample, direc
                 assert {shard.data_id for shard in index.shards_of(key)} <= {key}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("tree", sorted(TREES.keys() - ESSENTIAL))
 def test_the_scrub_finds_a_misdirected_write_in_any_tree(sample, directory, tree):
     first, *_, last = find(sample, tree, "leaf")

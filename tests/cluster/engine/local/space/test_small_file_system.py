@@ -108,7 +108,7 @@ def a_measurement_does_not_forget_the_shards_that_wait_for_a_commit(root):
     trio.run(send_waves_of_small_shards, root, 8)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "case",
     [
