@@ -22,7 +22,7 @@ rules:
   # This rule outlasts the guard, because the former pods learn from the ConfigMap that it has been turned off.
   - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}]}
   {{- if .Values.podDisruptionBudget.enabled }}
-  # The guard reads this. A pod of the chart 2.0.0rc1 needs it in order to stop, even if it runs no guard.
+  # The guard reads this.
   - {apiGroups: [apps], resources: [statefulsets/scale], verbs: [get], resourceNames: [{{ $name }}]}
   # A deleted pod finds out whether it is being updated or uninstalled, and says why it stays.
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ $name }}]}
