@@ -6,6 +6,7 @@ ClusterError
       CorruptRowError     too many copies of a row are corrupt or lost
     LostDocumentError     no reachable drive has the content of a system document
     OutcomeUnknownError   the write may or may not have taken effect
+      FencedWriteError    the bucket was fenced while the write was under way
     MovedError            the version is in, or is moving to, another register
     SupersededError       the version was replaced or deleted while it was being read
     StaleBucketError      the bucket was fenced after it was looked up
@@ -62,6 +63,13 @@ class LostDocumentError(UnavailableError):
 
 class OutcomeUnknownError(UnavailableError):
     """The write may have taken effect, or may still do so. Read the key to find out."""
+
+
+class FencedWriteError(OutcomeUnknownError):
+    """A drive has refused the epoch of the bucket, and others may have accepted the write before."""
+
+    def __init__(self) -> None:
+        super().__init__("the bucket changed while the write was under way")
 
 
 class MovedError(UnavailableError):

@@ -11,6 +11,7 @@ from cluster.base.clock import Ballot, HybridClock
 from cluster.base.errors import (
     ClusterError,
     CorruptRowError,
+    FencedWriteError,
     MovedError,
     NotFoundError,
     OutcomeUnknownError,
@@ -246,6 +247,6 @@ def _committed_or_error(outcome: Outcome) -> Committed:
         case BucketFenced(sent=False):
             raise StaleBucketError
         case BucketFenced():
-            raise OutcomeUnknownError("the bucket changed while the write was under way")
+            raise FencedWriteError
         case TooOld():
             raise UnavailableError("the upload took too long to be committed")

@@ -29,6 +29,7 @@ from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.errors import (
     BucketDeletedError,
     ExistsError,
+    FencedWriteError,
     NotEmptyError,
     NotFoundError,
     OutcomeUnknownError,
@@ -142,6 +143,11 @@ class Buckets:
                 if bucket.is_cached:
                     raise
                 bucket = await self.renew(bucket)
+            except FencedWriteError:
+                # If the bucket is gone, so is whatever the write has done, and NotFoundError says that (I10).
+                with contextlib.suppress(UnavailableError):
+                    await self.renew(bucket)
+                raise
         raise UnavailableError(f"bucket {bucket.name} keeps being changed by other requests")
 
     async def create(
