@@ -184,6 +184,7 @@ CALLS = {
     "read the key of a removed user": Call("GET info-service-account?accessKey=named"),
     "remove a policy": Call("DELETE remove-canned-policy?name=own"),
     "describe the server": Call("GET info"),
+    "read the usage": Call("GET datausageinfo"),
     "set a webhook": Call("PUT set-config-kv", "notify_webhook:hook endpoint=ENDPOINT"),
     "restart": Call("POST service?action=restart&dry-run=true&type=2"),
 }  # fmt: skip
@@ -222,6 +223,7 @@ DIFFERENCES = {
         ("/buckets", "/deploymentID", "/pools", "/servers", "/services"),
         "they are different servers, and MinIO counts its buckets only at times",
     ),
+    "read the usage": (("/buckets", "/lastUpdate"), "MinIO counts its buckets only at times"),
     "restart": (("/results",), "we name nodes, and MinIO their addresses"),
 }  # fmt: skip
 
