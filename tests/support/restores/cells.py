@@ -22,7 +22,7 @@ class Part(Enum):
     """What goes back."""
 
     FIRST_DISK = "the first disk"
-    FIRST_DISK_BLOCKS = "the first disk, from a snapshot of its blocks"
+    FIRST_DISK_BLOCKS = "the first disk, from a snapshot of its blocks or a stopped node"
     LAST_DISK = "another disk"
     STATE = "the state directory"
     FIRST_MACHINE = "the first machine"
