@@ -1,5 +1,7 @@
 """Makes the buckets of one store equal to those of another: the versions first, and then the settings."""
 
+from collections.abc import Iterable
+
 import attrs
 import trio
 from msgspec.structs import replace
@@ -14,15 +16,22 @@ from cli.migrate.store.client import StoreSide
 from cli.migrate.store.findings import report_connections, reporting
 from cli.migrate.store.limits import StoreLimits
 from cli.migrate.store.plan import (
+    FINISHED,
+    NEW_BLOCK,
+    SETTLED,
+    has_block_of_new_buckets,
+    has_mark,
     is_backup,
     is_being_restored,
     is_copy_of,
+    is_marked,
     is_partial,
     is_put_back,
+    is_restored,
     list_own_settings,
-    marks_restore,
     plan_provenance,
     plan_settings,
+    with_mark,
     with_provenance,
     without_lifted_denials,
     without_outdated_retention,
@@ -47,9 +56,9 @@ _PARTIAL = (
     "and is not restored. Create the bucket with its settings, and copy the objects with an S3 client."
 )
 _OWN_SETTING = (
-    "This setting differs from the backup, and may have been set since the restore began. It stays, and the restore of "
-    "its bucket has not ended. Remove it, repeat the command, and then set it again. --accept-source replaces it, and "
-    "deletes what was written since."
+    "This setting of the target differs from the backup. It stays, and its bucket is not restored completely. Remove "
+    "it, repeat the command, and then set it again. --accept-source replaces it, and deletes what was written since "
+    "the backup."
 )
 _LOCKED = "Only the target has Object Lock, which cannot be turned off."
 _PAUSED = "Lifecycle rules are disabled in a backup. A restore enables them again."
@@ -95,11 +104,12 @@ class BucketCopier:
     _skips_connections: bool
     _is_alone: bool  # single buckets are restored, and not their store
     copied: set[str] = attrs.field(factory=set)
+    _finished: set[str] = attrs.field(factory=set)  # restored buckets that still have their marks
 
     def is_resumed(self, name: str) -> bool:
         """Returns whether an earlier run has begun to restore a bucket, which applications may have used since."""
         copy = self._target.buckets.get(name)
-        return copy is not None and is_being_restored(copy) and not self._run.accepts_source
+        return copy is not None and is_marked(copy) and not self._run.accepts_source
 
     async def copy(self, run: Migration, name: str) -> None:
         """Copies a bucket, and reports what fails. Raises RemoteError if a server cannot be reached."""
@@ -111,20 +121,36 @@ class BucketCopier:
             run.report.add(Finding(is_loss=True, reason=_PARTIAL, bucket=name))
         elif copy is not None and copy.owner_id != original.owner_id:
             run.report.add(Finding(is_loss=True, reason=_OTHER_OWNER, bucket=name))
-        elif self.is_resumed(name):
-            await self._resume_bucket(run, name)
+        elif self.is_resumed(name) and is_restored(copy, original):
+            self.copied.add(name)
+            self._finished.add(name)
+        elif copy is not None and self._keeps_settings(name):
+            await self._restore_into(run, name)
         else:
             if copy is not None and (run.accepts_source or is_copy_of(copy, original)):
                 async with reporting(self._run, f"settings of {name}"):
                     await self._clear_the_way(name)
             await migrate_bucket(run, name, self._prepare_bucket, self._finish_bucket)
 
-    async def _resume_bucket(self, run: Migration, name: str) -> None:
-        """Goes on with a restore, unless a setting of the target could refuse, lock or expire the copies."""
+    async def end_restore(self, names: Iterable[str]) -> None:
+        """Takes the marks off the restored buckets, unless a later run must go on with one. Raises RemoteError."""
+        waiting = set(names) - self.copied
+        if any(not is_partial(self._source.buckets[name]) for name in waiting):
+            return
+        while self._finished:
+            name = self._finished.pop()
+            await self._set_provenance(name, Provenance(self._source.buckets[name].created_ms))
+
+    def _keeps_settings(self, name: str) -> bool:
+        return is_backup(self._source.buckets[name]) and not self._run.accepts_source
+
+    async def _restore_into(self, run: Migration, name: str) -> None:
+        """Restores into a bucket that exists, unless one of its settings could refuse, lock or expire the copies."""
         async with reporting(self._run, f"settings of {name}"):
             wanted = self._plan_settings(name, await self._source.read_settings(name))
-            if not self._report_own_settings(name, await self._target.read_settings(name), wanted):
-                run = attrs.evolve(run, deletes=False)
+            actual = await self._target.read_settings(name)
+            if not self._report_own_settings(name, actual, wanted):
+                run = attrs.evolve(run, deletes=not self.is_resumed(name))
                 await migrate_bucket(run, name, self._prepare_bucket, self._finish_bucket)
 
     def _plan_settings(self, name: str, original: BucketSettings) -> BucketSettings:
@@ -157,23 +183,43 @@ class BucketCopier:
         self.copied.add(name)
         copy = self._target.buckets.get(name)
         dedup = self._source.buckets[name].dedup
-        if dedup != (copy is not None and copy.dedup):
+        if dedup != (copy is not None and copy.dedup) and (dedup or not self._keeps_settings(name)):
             await self._limits.change(SetBucketDedup(name, enabled=dedup))
-        if bucket.stored_provenance is None or self._is_alone:
-            bucket.provenance = self._unfinished_provenance(name)
+        if not self.is_resumed(name) and (
+            bucket.stored_provenance is None or bucket.is_from_backup
+        ):
+            bucket.provenance = await self._first_provenance(bucket)
         # During a restore, applications may write to the bucket.
         if not (bucket.is_new or bucket.is_from_backup):
             bucket.lift_encryption = _DefaultEncryption(self._target, self._limits, name).lift
         if self._is_alone:
             await self._limits.lift_bucket_quota(name)
-        if not (bucket.is_new or bucket.is_known or self._run.accepts_source):
+        is_first_known = not (bucket.is_new or bucket.is_known or self._run.accepts_source)
+        if is_first_known and not bucket.is_from_backup:
             await self._clear_the_way(name)  # only now is it known to be a copy
 
-    def _unfinished_provenance(self, name: str) -> Provenance:
-        return plan_provenance(self._source.buckets[name], is_alone=self._is_alone)
+    async def _first_provenance(self, bucket: BucketMigration) -> Provenance:
+        provenance = plan_provenance(self._source.buckets[bucket.name], is_alone=self._is_alone)
+        is_created = bucket.is_new and bucket.is_from_backup and not self._run.is_dry_run
+        if is_created and has_block_of_new_buckets(await self._target.read_settings(bucket.name)):
+            return with_mark(provenance, NEW_BLOCK)
+        return provenance
 
     async def _finish_bucket(self, bucket: BucketMigration) -> None:
         """Copies the settings of a bucket whose versions have been copied, and then the ACLs of those."""
+        name = bucket.name
+        if not await self._copy_settings(bucket):
+            return
+        await copy_access(bucket, self._source, self._target)
+        if not bucket.is_suspended:  # it reports if the target cannot be suspended
+            await copy_versioning(bucket)
+        if bucket.is_from_backup and not (bucket.has_gaps or bucket.has_failed_keys):
+            assert bucket.provenance is not None
+            await self._set_provenance(name, with_mark(bucket.provenance, FINISHED))
+            self._finished.add(name)
+
+    async def _copy_settings(self, bucket: BucketMigration) -> bool:
+        """Returns whether the target has got the settings, now or from the run that this one resumes."""
         name = bucket.name
         outline = self._source.buckets[name]
         original = await self._source.read_settings(name)
@@ -188,24 +234,28 @@ class BucketCopier:
             reason = _RESUMED if is_backup(outline) else _PAUSED
             self._run.report.add(Finding(is_loss=False, reason=reason, bucket=name))
         if bucket.is_new and self._run.is_dry_run:
-            return
+            return False
+        if has_mark(bucket.provenance, SETTLED):
+            return True
         actual = await self._target.read_settings(name)
-        is_open_to_changes = is_backup(outline) and (bucket.is_new or self.is_resumed(name))
-        if is_open_to_changes and self._report_own_settings(name, actual, wanted):
-            return
+        is_protected = self._keeps_settings(name) or (bucket.is_from_backup and bucket.is_new)
+        if is_protected and self._report_own_settings(name, actual, wanted):
+            return False
         if actual.lock.enabled and not wanted.lock.enabled:
             bucket.report(_LOCKED, "")
             wanted = replace(wanted, lock=actual.lock)
-        is_whole = not (bucket.has_gaps or bucket.has_failed_keys)
-        # A restore stays marked until its last step, because a later run skips what has been restored.
-        is_marked = is_backup(outline) and (marks_restore(bucket.provenance) or not is_whole)
-        interim = (
-            with_provenance(wanted, self._unfinished_provenance(name)) if is_marked else wanted
-        )
-        if interim != portable_part(actual):
-            await self._limits.change(api.ImportBucketSettings(name, encode_settings(interim)))
-        await copy_access(bucket, self._source, self._target)
-        if not bucket.is_suspended:  # it reports if the target cannot be suspended
-            await copy_versioning(bucket)
-        if is_marked and is_whole:
+        if bucket.is_from_backup:
+            marks = with_mark(plan_provenance(outline, is_alone=self._is_alone), SETTLED)
+            wanted = with_provenance(wanted, marks)
+            if wanted == with_provenance(portable_part(actual), marks):
+                await self._set_provenance(name, marks)  # which is not counted as a change
+                return True
+        if wanted != portable_part(actual):
             await self._limits.change(api.ImportBucketSettings(name, encode_settings(wanted)))
+        return True
+
+    async def _set_provenance(self, name: str, provenance: Provenance) -> None:
+        """Changes only the provenance. Unlike the S3 request for it, this is not subject to the bucket's policy."""
+        if not self._run.is_dry_run:
+            settings = with_provenance(await self._target.read_settings(name), provenance)
+            await self._target.call(api.ImportBucketSettings(name, encode_settings(settings)))

@@ -1,6 +1,6 @@
 """Makes one store equal to another: its identities first, then each bucket as its owner, and the quotas last."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import get_args
 
 import attrs
@@ -14,7 +14,7 @@ from cli.migrate.store.findings import CHANGED_MEANWHILE, report_connections, re
 from cli.migrate.store.limits import StoreLimits
 from cli.migrate.store.plan import (
     is_backup,
-    is_being_restored,
+    is_marked,
     is_restored,
     judge_store,
 )
@@ -72,20 +72,26 @@ class StoreCopy:
         )
         if self._source.description.tokens:
             report.add(Finding(is_loss=False, reason=_TOKENS, subject="admin tokens"))
+        is_restore = any(map(is_backup, self._source.buckets.values()))
         is_resumed = any(map(self._buckets.is_resumed, self._source.buckets))
+        if is_restore and not self._run.accepts_source:
+            self._limits.keep_own_quotas()
         if is_resumed:
             await self._compare_identities()
-            self._report_quotas(self._limits.keep_own_quotas())
         else:
             await self._copy_identities()
         run = attrs.evolve(self._run, lift_quotas=self._limits.lift_quotas)
         for name, original in self._source.buckets.items():
-            if is_resumed and is_restored(self._target.buckets.get(name), original):
+            has_ended = is_resumed and not self._buckets.is_resumed(name)
+            if has_ended and is_restored(self._target.buckets.get(name), original):
                 self._buckets.copied.add(name)
             else:
                 await self._buckets.copy(run, name)
         async with reporting(self._run, "quotas"):
+            if is_restore:
+                await self._limits.keep_changed_quotas()
             await self._limits.copy_quotas(self._buckets.copied)
+            await self._buckets.end_restore(self._source.buckets)
         for name in sorted(self._target.buckets.keys() - self._source.buckets.keys()):
             report.add(Finding(is_loss=True, reason=SURPLUS_BUCKET, bucket=name))
 
@@ -93,7 +99,7 @@ class StoreCopy:
         """Restores a bucket, and leaves the identities, their quotas and the encryption keys as they are."""
         original = self._source.buckets.get(name)
         copy = self._target.buckets.get(name)
-        is_in_use = copy is not None and not (copy.is_empty or is_being_restored(copy))
+        is_in_use = copy is not None and not (copy.is_empty or is_marked(copy))
         if original is None or not is_backup(original):
             refusal = _NO_BACKUP
         elif original.owner_id not in self._target.description.owner_ids:
@@ -101,18 +107,16 @@ class StoreCopy:
         elif is_in_use and not self._run.accepts_source:
             refusal = _IN_USE
         else:
-            if self._buckets.is_resumed(name):
-                self._report_quotas(self._limits.keep_own_quotas(name))
+            if not self._run.accepts_source:
+                self._limits.keep_own_quotas(name)
             await self._buckets.copy(self._run, name)
             if name in self._buckets.copied:
                 async with reporting(self._run, "quotas"):
+                    await self._limits.keep_changed_quotas()
                     await self._limits.copy_bucket_quota(name)
+                    await self._buckets.end_restore([name])
             return
         self._run.report.add(Finding(is_loss=True, reason=refusal, bucket=name))
-
-    def _report_quotas(self, subjects: Iterable[str]) -> None:
-        for subject in subjects:
-            self._run.report.add(Finding(is_loss=True, reason=CHANGED_MEANWHILE, subject=subject))
 
     async def _copy_identities(self) -> None:
         async with reporting(self._run, "quotas"):

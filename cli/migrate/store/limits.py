@@ -7,7 +7,7 @@ import trio
 
 from cli.migrate.context import Migration
 from cli.migrate.report import Finding
-from cli.migrate.store.client import StoreSide
+from cli.migrate.store.client import StoreSide, read_side
 from cluster.admin.api.base import AdminRequest
 from cluster.admin.api.buckets import SetAccountQuota, SetBucketQuota, SetUserQuota
 from cluster.admin.api.iam import (
@@ -20,6 +20,7 @@ from cluster.base.ids import principal_name
 from cluster.objects.model import Quota
 
 _AUTOMATIC_KEY = "aws/s3"  # a store creates it at its first use
+_OWN_QUOTA = "This quota of the target differs from the backup, and stays as it is."
 _SURPLUS_KEY = (
     "Only the target has this key, which is disabled. Delete it there once no object needs it."
 )
@@ -58,26 +59,38 @@ class StoreLimits:
     _target: StoreSide
     # Those that the target has now. After a request that has failed, a quota is unknown, which is None.
     _quotas: dict[_Holder, Quota | None] = attrs.field(init=False)
+    _wanted: dict[_Holder, Quota] = attrs.field(init=False)
     _kept: set[_Holder] = attrs.field(init=False, factory=set)
     _lock: trio.Lock = attrs.field(init=False, factory=trio.Lock)
 
     def __attrs_post_init__(self) -> None:
         self._quotas = {**_quotas_of(self._target)}
+        self._wanted = _quotas_of(self._source)
 
-    def keep_own_quotas(self, bucket: str = "") -> list[str]:
-        """Protects the quotas of the target that differ from the source's, or only that of a bucket, and names them."""
-        wanted = _quotas_of(self._source)
-        holders = [
-            holder
-            for holder, quota in sorted(_quotas_of(self._target).items())
-            if quota != wanted.get(holder) and (not bucket or holder.bucket == bucket)
-        ]
-        self._kept.update(holders)
-        return [holder.describe() for holder in holders]
+    def keep_own_quotas(self, bucket: str = "") -> None:
+        """Protects and reports the quotas of the target that differ from the source's, or only that of a bucket."""
+        for holder, quota in _quotas_of(self._target).items():
+            if not bucket or holder.bucket == bucket:
+                self._keep(holder, quota)
+
+    async def keep_changed_quotas(self) -> None:
+        """Protects and reports the quotas that somebody else has set in the target during this run."""
+        if self._run.is_dry_run:
+            return
+        for holder, quota in _quotas_of(await read_side(self._target.server)).items():
+            if self._quotas.get(holder, Quota()) not in {quota, None}:
+                self._keep(holder, quota)
+
+    def _keep(self, holder: _Holder, quota: Quota) -> None:
+        if holder not in self._kept and quota != self._wanted.get(holder):
+            self._kept.add(holder)
+            self._run.report.add(
+                Finding(is_loss=False, reason=_OWN_QUOTA, subject=holder.describe())
+            )
 
     async def remove_surplus_quotas(self) -> None:
         """Call it before identities are removed, because a later namesake would inherit their quotas."""
-        for holder in sorted(self._quotas.keys() - _quotas_of(self._source).keys()):
+        for holder in sorted(self._quotas.keys() - self._wanted.keys()):
             if not holder.bucket or holder.bucket in self._source.buckets:
                 await self._set_quota(holder, Quota())
 
@@ -95,7 +108,7 @@ class StoreLimits:
 
     async def copy_quotas(self, buckets: set[str]) -> None:
         """Sets the quotas of all accounts and users, and of these buckets."""
-        for holder, quota in _quotas_of(self._source).items():
+        for holder, quota in self._wanted.items():
             if not holder.bucket or holder.bucket in buckets:
                 await self._set_quota(holder, quota)
 

@@ -19,10 +19,15 @@ from s3.ops.provenance import PROVENANCE_SETTING, StoredProvenance
 _RESTORING = "restoring"
 _WITH_STORE = "1"
 _ALONE = "alone"  # such a bucket does not show that the rest of its store may be overwritten
+# These fields say how far the restore of a bucket has come.
+NEW_BLOCK = (
+    "new-block"  # it was created with IgnorePublicAcls, which is therefore no operator's setting
+)
+SETTLED = "settled"  # it has got its settings, so that any difference is an operator's
+FINISHED = "finished"  # only the other buckets and the quotas are left
 _PARTIAL = "partial"  # the field that marks a bucket in a backup until it has its settings
 # The fields of BucketSettings that an operator can set, besides `block` and `lock`.
 _SETTABLE = ("acl", "cors", "encryption", "lifecycle", "ownership", "policy", "tags")
-_BLOCKS_OF_NEW_BUCKETS = (PublicBlock(), PublicBlock(ignore_acls=True))
 
 
 def judge_store(
@@ -57,12 +62,28 @@ def _provenance_of(bucket: BucketOutline) -> Provenance:
 
 def is_being_restored(bucket: BucketOutline) -> bool:
     """Returns whether a restore of a bucket has begun, and has not copied all of it."""
+    provenance = _provenance_of(bucket)
+    return marks_restore(provenance) and not has_mark(provenance, FINISHED)
+
+
+def is_marked(bucket: BucketOutline) -> bool:
+    """Returns whether a restore that has begun to copy a bucket has not ended."""
     return marks_restore(_provenance_of(bucket))
 
 
 def marks_restore(provenance: Provenance | None) -> bool:
     """Returns whether a provenance is that of an unfinished restore."""
-    return provenance is not None and _RESTORING in provenance.settings
+    return has_mark(provenance, _RESTORING)
+
+
+def has_mark(provenance: Provenance | None, mark: str) -> bool:
+    """Returns whether a provenance has a field such as SETTLED."""
+    return provenance is not None and mark in provenance.settings
+
+
+def with_mark(provenance: Provenance, mark: str) -> Provenance:
+    """Returns the provenance with a field such as SETTLED."""
+    return Provenance(provenance.created_ms, {**provenance.settings, mark: "1"})
 
 
 def is_partial(bucket: BucketOutline) -> bool:
@@ -131,18 +152,26 @@ def with_provenance(settings: BucketSettings, provenance: Provenance) -> BucketS
 
 def list_own_settings(actual: BucketSettings, wanted: BucketSettings) -> list[str]:
     """Names the settings of a bucket that neither its creation nor the restore of `wanted` has given it."""
+    stored = PROVENANCE_SETTING.within(actual)
+    has_new_block = stored is not None and has_mark(Provenance.parse(stored.text), NEW_BLOCK)
     names = [
         name
         for name in _SETTABLE
         if getattr(actual, name) not in (getattr(BucketSettings(), name), getattr(wanted, name))
     ]
-    if actual.block not in (*_BLOCKS_OF_NEW_BUCKETS, wanted.block):
+    is_new_block = has_new_block and has_block_of_new_buckets(actual)
+    if not is_new_block and actual.block not in (PublicBlock(), wanted.block):
         names.append("public access block")
     if actual.lock.mode and actual.lock != wanted.lock:
         names.append("default retention")
     if actual.extensions.get("website") not in (None, wanted.extensions.get("website")):
         names.append("website")
     return names
+
+
+def has_block_of_new_buckets(settings: BucketSettings) -> bool:
+    """Returns whether a bucket has the public access block with which the extension `minio` creates each."""
+    return settings.block == PublicBlock(ignore_acls=True)
 
 
 def without_outdated_retention(actual: BucketSettings, wanted: BucketSettings) -> BucketSettings:

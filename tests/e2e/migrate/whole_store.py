@@ -97,6 +97,7 @@ def relay(node, change=bytes, change_requests=bytes):
             while data := source.recv(1 << 16):
                 seen.extend(data)
                 sink.sendall(alter(data))
+        with suppress(OSError):
             sink.shutdown(socket.SHUT_WR)
 
     class Handler(socketserver.BaseRequestHandler):
