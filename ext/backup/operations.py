@@ -13,9 +13,9 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
 from cluster.objects.model import Quota, VersionPosition, version_of_text, version_text
 from ext.backup.identities import export_page, import_page, recipient_of
-from ext.backup.settings import with_portable_part
+from ext.backup.settings import portable_part, with_portable_part
 from s3.buckets.ownership import bucket_owner_id
-from s3.buckets.settings import change_settings, decode_settings
+from s3.buckets.settings import BucketSettings, change_settings, decode_settings
 from s3.objects.causes import CauseName, caused_by
 from s3.objects.metadata import decode, encode
 from s3.ops.provenance import PROVENANCE_SETTING
@@ -98,10 +98,19 @@ async def _import_settings(context: AdminContext, request: api.ImportBucketSetti
     store = context.node.store
     try:
         wanted = decode_settings(request.settings)
+        replaced = portable_part(decode_settings(request.replaces))
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise ConfigError(f"the settings cannot be read: {error}") from error
-    change = change_settings(lambda own: with_portable_part(own, wanted))
-    await store.change_bucket(await store.get_bucket(request.bucket), change)
+
+    def change(own: BucketSettings) -> BucketSettings:
+        changed = with_portable_part(own, wanted)
+        if changed != own and portable_part(own) != replaced:
+            raise ConfigError(
+                f"somebody has just changed the settings of {request.bucket}: repeat the command"
+            )
+        return changed
+
+    await store.change_bucket(await store.get_bucket(request.bucket), change_settings(change))
 
 
 async def _list_access(

@@ -1,7 +1,5 @@
 """Makes the buckets of one store equal to those of another: the versions first, and then the settings."""
 
-from collections.abc import Iterable
-
 import attrs
 import trio
 from msgspec.structs import replace
@@ -60,6 +58,7 @@ _OWN_SETTING = (
     "it, repeat the command, and then set it again. --accept-source replaces it, and deletes what was written since "
     "the backup."
 )
+_DONE_BEFORE = "The run that this one resumes has restored this bucket, so it stays as it is. --accept-source replaces it."
 _LOCKED = "Only the target has Object Lock, which cannot be turned off."
 _PAUSED = "Lifecycle rules are disabled in a backup. A restore enables them again."
 _RESUMED = (
@@ -89,8 +88,8 @@ class _DefaultEncryption:
     async def _remove(self) -> None:
         actual = await self._target.read_settings(self._bucket)
         if actual.encryption.algorithm:
-            interim = encode_settings(replace(actual, encryption=BucketEncryption()))
-            await self._limits.change(api.ImportBucketSettings(self._bucket, interim))
+            interim = replace(actual, encryption=BucketEncryption())
+            await self._limits.change(_replacing(self._bucket, actual, interim))
 
 
 @attrs.frozen
@@ -105,6 +104,7 @@ class BucketCopier:
     _is_alone: bool  # single buckets are restored, and not their store
     copied: set[str] = attrs.field(factory=set)
     _finished: set[str] = attrs.field(factory=set)  # restored buckets that still have their marks
+    _unfinished: set[str] = attrs.field(factory=set)  # those with which a later run can go on
 
     def is_resumed(self, name: str) -> bool:
         """Returns whether an earlier run has begun to restore a bucket, which applications may have used since."""
@@ -115,15 +115,18 @@ class BucketCopier:
         """Copies a bucket, and reports what fails. Raises RemoteError if a server cannot be reached."""
         original = self._source.buckets[name]
         copy = self._target.buckets.get(name)
+        if not is_partial(original):
+            self._unfinished.add(name)
         if is_being_restored(original):
             run.report.add(Finding(is_loss=True, reason=_HALF_RESTORED, bucket=name))
         elif is_partial(original):
             run.report.add(Finding(is_loss=True, reason=_PARTIAL, bucket=name))
         elif copy is not None and copy.owner_id != original.owner_id:
             run.report.add(Finding(is_loss=True, reason=_OTHER_OWNER, bucket=name))
-        elif self.is_resumed(name) and is_restored(copy, original):
+        elif self.is_resumed(name) and is_restored(copy, original) and not self._is_alone:
+            run.report.add(Finding(is_loss=False, reason=_DONE_BEFORE, bucket=name))
             self.copied.add(name)
-            self._finished.add(name)
+            self._note_finished(name)
         elif copy is not None and self._keeps_settings(name):
             await self._restore_into(run, name)
         else:
@@ -132,12 +135,13 @@ class BucketCopier:
                     await self._clear_the_way(name)
             await migrate_bucket(run, name, self._prepare_bucket, self._finish_bucket)
 
-    async def end_restore(self, names: Iterable[str]) -> None:
+    def _note_finished(self, name: str) -> None:
+        self._unfinished.remove(name)
+        self._finished.add(name)
+
+    async def end_restore(self) -> None:
         """Takes the marks off the restored buckets, unless a later run must go on with one. Raises RemoteError."""
-        waiting = set(names) - self.copied
-        if any(not is_partial(self._source.buckets[name]) for name in waiting):
-            return
-        while self._finished:
+        while self._finished and not self._unfinished:
             name = self._finished.pop()
             await self._set_provenance(name, Provenance(self._source.buckets[name].created_ms))
 
@@ -175,7 +179,7 @@ class BucketCopier:
         wanted = await self._source.read_settings(name)
         interim = without_lifted_denials(without_outdated_retention(actual, wanted), wanted)
         if interim != actual:
-            await self._limits.change(api.ImportBucketSettings(name, encode_settings(interim)))
+            await self._limits.change(_replacing(name, actual, interim))
 
     async def _prepare_bucket(self, bucket: BucketMigration) -> None:
         await prepare_bucket(bucket)
@@ -216,7 +220,7 @@ class BucketCopier:
         if bucket.is_from_backup and not (bucket.has_gaps or bucket.has_failed_keys):
             assert bucket.provenance is not None
             await self._set_provenance(name, with_mark(bucket.provenance, FINISHED))
-            self._finished.add(name)
+            self._note_finished(name)
 
     async def _copy_settings(self, bucket: BucketMigration) -> bool:
         """Returns whether the target has got the settings, now or from the run that this one resumes."""
@@ -251,11 +255,17 @@ class BucketCopier:
                 await self._set_provenance(name, marks)  # which is not counted as a change
                 return True
         if wanted != portable_part(actual):
-            await self._limits.change(api.ImportBucketSettings(name, encode_settings(wanted)))
+            await self._limits.change(_replacing(name, actual, wanted))
         return True
 
     async def _set_provenance(self, name: str, provenance: Provenance) -> None:
         """Changes only the provenance. Unlike the S3 request for it, this is not subject to the bucket's policy."""
         if not self._run.is_dry_run:
-            settings = with_provenance(await self._target.read_settings(name), provenance)
-            await self._target.call(api.ImportBucketSettings(name, encode_settings(settings)))
+            actual = await self._target.read_settings(name)
+            await self._target.call(_replacing(name, actual, with_provenance(actual, provenance)))
+
+
+def _replacing(
+    name: str, actual: BucketSettings, wanted: BucketSettings
+) -> api.ImportBucketSettings:
+    return api.ImportBucketSettings(name, encode_settings(wanted), encode_settings(actual))

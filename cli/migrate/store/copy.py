@@ -36,6 +36,10 @@ _IN_USE = (
     "The target has objects in this bucket, so nothing was changed. With --accept-source, the backup replaces them, "
     "and what was written since is deleted."
 )
+_HAS_ENDED = (
+    "An earlier restore of this bucket has ended, so it was neither compared nor changed. With --accept-source, the "
+    "backup replaces it, and what was written since is deleted."
+)
 _TOKENS = (
     "Admin tokens work only in the store that has issued them. Create new ones after a restore."
 )
@@ -62,8 +66,11 @@ class StoreCopy:
         """Copies everything, and reports what fails. Raises RemoteError if a server cannot be reached."""
         if not self._chosen:
             await self._copy_store()
+            return
         for name in self._chosen:
             await self._restore_alone(name)
+        async with reporting(self._run, "the end of the restore"):
+            await self._buckets.end_restore()
 
     async def _copy_store(self) -> None:
         report = self._run.report
@@ -84,14 +91,14 @@ class StoreCopy:
         for name, original in self._source.buckets.items():
             has_ended = is_resumed and not self._buckets.is_resumed(name)
             if has_ended and is_restored(self._target.buckets.get(name), original):
-                self._buckets.copied.add(name)
+                report.add(Finding(is_loss=True, reason=_HAS_ENDED, bucket=name))
             else:
                 await self._buckets.copy(run, name)
         async with reporting(self._run, "quotas"):
             if is_restore:
                 await self._limits.keep_changed_quotas()
             await self._limits.copy_quotas(self._buckets.copied)
-            await self._buckets.end_restore(self._source.buckets)
+            await self._buckets.end_restore()
         for name in sorted(self._target.buckets.keys() - self._source.buckets.keys()):
             report.add(Finding(is_loss=True, reason=SURPLUS_BUCKET, bucket=name))
 
@@ -114,7 +121,6 @@ class StoreCopy:
                 async with reporting(self._run, "quotas"):
                     await self._limits.keep_changed_quotas()
                     await self._limits.copy_bucket_quota(name)
-                    await self._buckets.end_restore([name])
             return
         self._run.report.add(Finding(is_loss=True, reason=refusal, bucket=name))
 

@@ -108,14 +108,15 @@ class GetBucketSettings(AdminRequest[bytes], frozen=True):
 class ImportBucketSettings(AdminRequest[None], frozen=True):
     """Replaces the settings of a bucket, except for its owner, and its connections to other systems.
 
-    It never turns Object Lock on or off.
+    It never turns Object Lock on or off, and fails if the settings are no longer those in `replaces`.
     """
 
     route = "POST /backup/bucket/settings"
     audience = "root"
-    unlogged = frozenset({"settings"})
+    unlogged = frozenset({"settings", "replaces"})
     bucket: Name
     settings: bytes
+    replaces: bytes
 
 
 class VersionAccess(AdminResponse, frozen=True):

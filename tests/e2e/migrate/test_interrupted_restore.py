@@ -12,7 +12,7 @@ import pytest
 from cli.client import send_request
 from cluster.admin.api import buckets
 from cluster.admin.api.backup import ListBucketOutlines
-from tests.e2e.migrate.whole_store import WHOLE, copy_store, new_store, policy_text, relay
+from tests.e2e.migrate.whole_store import WHOLE, copy_store, new_store, policy_text, relay, subjects
 from tests.support.migrate.stores import connect, migration
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -42,7 +42,7 @@ def policy_for(name, effect):
 
 
 @contextmanager
-def paused_restore(backup, target, is_due):
+def paused_restore(backup, target, is_due, *more):
     """Yields a restore that waits before the first request which `is_due`, or None if it has ended without one."""
     paused, released = threading.Event(), threading.Event()
 
@@ -56,7 +56,9 @@ def paused_restore(backup, target, is_due):
         behind = SimpleNamespace(
             endpoint=url, access_key=target.access_key, secret_key=target.secret_key
         )
-        with subprocess.Popen(**migration(backup, behind, *WHOLE, "--parallel=1")) as command:
+        with subprocess.Popen(
+            **migration(backup, behind, *WHOLE, "--parallel=1", *more)
+        ) as command:
             try:
                 while command.poll() is None and not paused.wait(0.02):
                     pass
@@ -118,6 +120,7 @@ def ignore_acls(s3):
     [
         (b"PUT /first?storectl-provenance", deny, "by-policy"),
         (AMONG_OBJECTS, ignore_acls, "by-acl"),
+        (b"POST /_storectl/ImportBucketSettings", deny, "by-policy"),
         (AMONG_ACLS, deny, "by-policy"),
         (AMONG_ACLS, delete_policy, "by-policy"),
     ],
@@ -142,3 +145,14 @@ def test_a_quota_that_is_set_during_a_restore_stays(backup, tmp_path):
             send_request(new.state, buckets.SetBucketQuota("first", objects=7))
         assert command.returncode == 0
         assert list_quotas(new) == [7, QUOTA]
+
+
+def test_a_bucket_from_an_earlier_restore_does_not_count_as_restored_again(backup, tmp_path):
+    def is_due(data):
+        return data.startswith(b"HEAD /second")
+
+    with new_store(tmp_path) as new:
+        copy_store(backup, new)
+        with paused_restore(backup, new, is_due, "--accept-source") as command:
+            command.kill()
+        assert subjects(copy_store(backup, new, status=1)) == ["second"]
