@@ -7,7 +7,6 @@ from s3.buckets.ownership import ENFORCED
 from s3.protocol.xml import Element
 from s3.remote import RemoteError
 
-_PUBLIC_GROUPS = ("/AllUsers", "/AuthenticatedUsers")
 _OF_BUCKET = "ACLs are not copied. Grant the same access by a bucket policy."
 _OF_OBJECT = (
     "The ACL and the owner of an object are not copied, so this copy is private and belongs to the bucket's account. "
@@ -22,7 +21,7 @@ async def examine_acls(bucket: BucketMigration) -> None:
     acl = await run.source.setting(bucket.name, "acl")
     if acl is None:  # the source has no ACLs
         return
-    if _grants_to_others(acl):
+    if grants_to_others(acl):
         run.report.add(Finding(is_loss=True, reason=_OF_BUCKET, bucket=bucket.name, subject="acl"))
     if run.is_from_minio:
         return
@@ -36,7 +35,7 @@ async def report_grants(bucket: BucketMigration, key: str, version: ListedVersio
         return
     has_grants = version.has_grants
     if not version.attribute_digest:
-        has_grants = _grants_to_others(await _read_acl(bucket, key, version))
+        has_grants = grants_to_others(await _read_acl(bucket, key, version))
     if has_grants:
         bucket.report(_OF_OBJECT, key, version)
 
@@ -56,9 +55,10 @@ async def _read_acl(bucket: BucketMigration, key: str, version: ListedVersion) -
         return Element("")
 
 
-def _grants_to_others(acl: Element) -> bool:
+def grants_to_others(acl: Element) -> bool:
+    """Returns whether an ACL names anybody but its owner. MinIO leaves the grantee's id out, and Garage the owner."""
     grantees = [grant.child("Grantee") for grant in acl.child("AccessControlList").all("Grant")]
-    is_public = any((grantee.get("URI") or "").endswith(_PUBLIC_GROUPS) for grantee in grantees)
-    owner_id = acl.child("Owner").get("ID")
-    ids = {grantee.get("ID") or owner_id for grantee in grantees}  # MinIO leaves the id out
-    return len(grantees) > 1 or is_public or bool(ids - {owner_id})
+    if any(grantee.get("URI") or grantee.get("EmailAddress") for grantee in grantees):
+        return True
+    ids = {party.get("ID") for party in (acl.child("Owner"), *grantees)}
+    return len(ids - {None, ""}) > 1

@@ -58,7 +58,7 @@ _OWN_SETTING = (
     "it, repeat the command, and then set it again. --accept-source replaces it, and deletes what was written since "
     "the backup."
 )
-_DONE_BEFORE = "The run that this one resumes has restored this bucket, so it stays as it is. --accept-source replaces it."
+_DONE_BEFORE = "The interrupted run has restored this bucket, so it stays as it is. --accept-source replaces it."
 _LOCKED = "Only the target has Object Lock, which cannot be turned off."
 _PAUSED = "Lifecycle rules are disabled in a backup. A restore enables them again."
 _RESUMED = (
