@@ -8,7 +8,7 @@ import trio
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.drives.drive import ANSWERING, DriveError, DriveState
 from cluster.engine.index.rows import HeadRow
-from cluster.register.keys import is_part, owner_row
+from cluster.register.keys import AFTER_SYSTEM, is_part, owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.records import decode_state
 from tests.support.sim.bucket_checker import check_buckets, check_refusals, deletion_barriers
@@ -220,9 +220,16 @@ class World:
         spare = 0 if any(is_damaged(drive) for drive in self.drives) else 1
         for drives in self.oracle.sets():
             for row, (head, index) in self.oracle.newest(drives).items():
-                if row in rows and head.flags & CHOSEN:
+                if row in rows and head.flags & CHOSEN and not self._is_left_behind(row):
                     for part in self.oracle.parts_of(head, index):
                         self._check_shards(row, part, part.k + spare)
+
+    def _is_left_behind(self, row):
+        """Returns whether only drives outside its partition have a row. They never serve it (I31)."""
+        if row < AFTER_SYSTEM:
+            return False
+        holders = self.oracle.drives_at(locate(self.oracle.layout(), row).positions)
+        return not any(row in drive.disk.index.rows for drive in holders)
 
     def _check_shards(self, row, part, needed):
         held = self.oracle.count_intact_shards(part)
