@@ -48,8 +48,8 @@ class Release:
     def install(self, options: str = "", chart: str | Path = CHART) -> None:
         run(f"helm install storectl {chart} {AS_TENANT} {_LOCAL} {SMALL} {options}")
 
-    def upgrade(self, options: str) -> None:
-        run(f"helm upgrade storectl {CHART} {AS_TENANT} --reuse-values {options}")
+    def upgrade(self, options: str, reuse: str = "--reuse-values") -> None:
+        run(f"helm upgrade storectl {CHART} {AS_TENANT} {reuse} {options}")
 
     def start(self, options: str = "", chart: str | Path = CHART) -> Bucket:
         """Installs the chart, and returns a bucket with some objects."""

@@ -20,12 +20,12 @@ def test_only_the_new_pod_can_be_evicted_during_its_rebuild(release):
 
     with release.start("--set metrics.public=true").in_use():
         release.wait_evictable(0, 1, 2)
-        assert 'evictions_refused{node="storectl-0"} 0' in run(METRICS)
+        release.wait(lambda: 'evictions_refused{node="storectl-0"} 0' in run(METRICS))
         release.storectl(0, "heal pause")
         for _ in range(2):  # the second time, a pod that is being filled loses its disks again
             release.delete_pod(2, "state", "drive1", "drive2")
             release.wait(holds_the_others)
-        assert 'evictions_refused{node="storectl-0"} 1' in run(METRICS)
+        release.wait(lambda: 'evictions_refused{node="storectl-0"} 1' in run(METRICS))
         assert "evictions of pods are restricted" in release.storectl(
             0, "cluster status --json || true"
         )

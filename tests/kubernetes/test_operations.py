@@ -10,8 +10,10 @@ from tests.support.checkout import ROOT
 from tests.support.kubernetes.images import CACHE, REPOSITORY
 from tests.support.kubernetes.programs import run
 
+FROM_1_3 = "--reset-then-reuse-values"  # as the changelog says
 
-def follow_guide(heading, directory):
+
+def follow_guide(heading, directory, reuse="--reuse-values"):
     """Runs the commands of a section, with the image that the machines already have."""
     guide = (ROOT / "docs/how-to/kubernetes.md").read_text()
     section = guide.split(f"## {heading}\n")[1].split("\n#")[0]
@@ -19,7 +21,7 @@ def follow_guide(heading, directory):
     assert lines
     script = "\n".join(lines).replace("registry.example.com/storectl", REPOSITORY)
     script = re.sub(r"image\.tag=\S+", "image.tag=dev", script).replace(CHART, str(ROOT / CHART))
-    run(f"cd {directory}\n{script}")
+    run(f"cd {directory}\n{script.replace('--reuse-values', reuse)}")
 
 
 def test_the_guide_installs_backs_up_restores_and_uninstalls(release, tmp_path):
@@ -97,12 +99,22 @@ def test_pods_return_without_single_volumes_and_with_another_root_password(relea
     release.connect().verify(bucket)
 
 
+def test_the_guide_upgrades_the_chart_of_2_0(release, tmp_path):
+    bucket = release.start("--set-string image.tag=2.0", CACHE / "2.0" / CHART)
+    release.wait_evictable(0, 1, 2)
+    with bucket.in_use():
+        follow_guide("Upgrade", tmp_path)
+        release.wait_ready()
+        release.wait_evictable(0, 1, 2)
+    assert {node["version"] for node in release.list_nodes()} == {__version__}
+
+
 def test_the_guide_upgrades_the_chart_of_1_3(release, tmp_path):
     """Afterwards a pod replaces its lost volumes, which the values of 1.3 do not ask for."""
     bucket = release.start(f"{AS_CLUSTER_ADMIN} --set-string image.tag=1.3", CACHE / "1.3" / CHART)
     release.wait_evictable(0, 1, 2)
     with bucket.in_use():
-        follow_guide("Upgrade", tmp_path)
+        follow_guide("Upgrade", tmp_path, FROM_1_3)
         release.wait_ready()
         release.wait_evictable(0, 1, 2)
         assert {node["version"] for node in release.list_nodes()} == {__version__}
@@ -120,7 +132,7 @@ def test_the_administrator_of_the_namespace_upgrades_the_chart_of_1_3(release):
     bucket = release.start(f"{AS_CLUSTER_ADMIN} --set-string image.tag=1.3", CACHE / "1.3" / CHART)
     release.wait_evictable(0, 1, 2)
     with bucket.in_use():
-        release.upgrade("--set image.tag=dev")
+        release.upgrade("--set image.tag=dev", FROM_1_3)
         release.wait_ready()
         release.wait_evictable(0, 1, 2)
     assert sorted(node["zone"] for node in release.list_nodes()) == ["east", "north", "west"]

@@ -12,7 +12,7 @@ from tests.support.waiting import block_until
 CACHE = (ROOT / ".cache").resolve() / "rig"
 IMAGE_STORE = CACHE / "containerd"
 REPOSITORY = "localhost/storectl"  # with the tag dev, and one for each former version
-_COMMITS = {"1.3": "352f161f"}  # each is checked out in CACHE / version
+_COMMITS = {"1.3": "352f161f", "2.0": "91b1afbb"}  # each is checked out in CACHE / version
 _CONFIG = """
 version = 2
 disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs"]
