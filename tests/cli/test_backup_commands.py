@@ -128,6 +128,7 @@ def restore(tmp_path, *options, **variables):
     return CliRunner().invoke(main, [*command, *options], env=variables, catch_exceptions=False)
 
 
+@pytest.mark.long
 def test_a_new_backup_has_the_passphrase_that_an_editor_shows(state, tmp_path):
     (tmp_path / "phrase").write_text(f"\ufeff{PASSPHRASE}\xa0 \r\n")
     command = ["cluster", "backup", str(tmp_path / "backup"), "--state", str(state.path)]

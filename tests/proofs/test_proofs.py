@@ -110,6 +110,7 @@ def test_a_result_is_carried_over_a_change_only_with_a_reason_and_by_name(checko
     assert not Record(checkout).results["chaos"].carries
 
 
+@pytest.mark.long
 def test_the_simulator_is_not_carried_over_a_change_of_the_cluster(checkout):
     prove(checkout, "sim")
     commit(checkout, {"s3/new.py": "import h11"})

@@ -107,6 +107,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", CHANGES)
 def test_every_change_refuses_the_cached_record(name):
     async def work(_, here, there):
@@ -134,6 +135,7 @@ def test_a_body_is_stored_under_the_settings_that_replaced_the_cached_ones(size)
     with_cached_bucket(work)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("trips", [3, 5, 6, 8])
 def test_all_nodes_agree_on_a_change_whose_node_has_died(trips):
     async def work(world, here, there):

@@ -127,6 +127,7 @@ def test_one_drive_of_a_mirror_does_not_outvote_an_old_row_of_the_other():
     run(work, PLANS["mirror"])
 
 
+@pytest.mark.long
 @each_plan
 @pytest.mark.parametrize("read", [Key.get, Key.list])
 @pytest.mark.parametrize("slow", [0, -1])

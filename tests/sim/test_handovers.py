@@ -476,6 +476,7 @@ async def hint_for_a_purged_row(rng, trace):
         await world.until_moved()
 
 
+@pytest.mark.long
 def test_the_hint_of_a_former_drive_does_not_hold_up_a_move():
     simulate(hint_for_a_purged_row, seed=1)
 

@@ -128,6 +128,7 @@ async def move_all_nodes_to_one_machine(core):
     await core.agreement.propose(core.registers, change)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("release", [apply_the_layout, move_all_nodes_to_one_machine])
 def test_a_drive_waits_for_an_operator_while_it_would_shrink_the_store(release):
     async def work(world):

@@ -270,6 +270,7 @@ async def upload_that_outlasts_the_change(rng, trace):
         await world.until(lambda: not world.oracle.unreferenced())
 
 
+@pytest.mark.long
 def test_an_upload_that_outlasts_a_change_is_acknowledged_with_the_new_code():
     simulate(upload_that_outlasts_the_change, seed=1)
 
@@ -294,6 +295,7 @@ async def shard_that_does_not_fit(rng, trace):
         await world.until_changed()
 
 
+@pytest.mark.long
 def test_a_body_whose_new_shard_does_not_fit_is_reported_and_leaves_no_copies():
     simulate(shard_that_does_not_fit, seed=1)
 

@@ -238,6 +238,7 @@ def test_a_member_is_succeeded_only_when_no_object_needs_it():
         find_violation(scenario, [1], "I40")
 
 
+@pytest.mark.long
 def test_a_member_that_returns_in_time_keeps_its_place():
     simulate(partial(in_quiet_world, return_before_the_successor_is_ready), seed=1)
 

@@ -152,6 +152,7 @@ class SlowBytes(Bytes):
         return await super().readinto(buffer)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["maintenance", "signal"])
 def test_a_node_that_stops_waits_for_large_uploads_of_other_nodes(how):
     async def work(world):

@@ -138,6 +138,7 @@ def test_a_resting_node_repairs_without_the_safety_net(monkeypatch, fault):
     simulate(scripted_scenario(PLAN, fault, 1), seed=1, limit=SETTLE_SECONDS + 25)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [miss_a_write, lose_a_shard])
 def test_the_safety_net_makes_up_for_missed_wakeups(monkeypatch, fault):
     monkeypatch.setattr(ActivitySignal, "note", lambda _: None)

@@ -188,7 +188,8 @@ async def many_referrers(rng, trace, *, count=12):
         assert (world.shards(), await world.savings(), live_rows(world)) == (0, Savings(0, 0), {})
 
 
-@pytest.mark.parametrize("count", [12, pytest.param(1500, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("count", [12, 1500])
 def test_the_last_of_many_referrers_frees_the_space(count):
     simulate(partial(many_referrers, count=count), seed=1)
 

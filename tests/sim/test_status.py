@@ -144,6 +144,7 @@ async def lose_shards_unnoticed(world, core):
     return bucket
 
 
+@pytest.mark.long
 @in_quiet_world
 async def test_a_failed_read_counts_the_object_although_no_drive_knew_of_its_shard(world, core):
     bucket = await lose_shards_unnoticed(world, core)
@@ -232,6 +233,7 @@ async def test_a_shard_that_was_left_out_counts_at_once_on_every_node(world, cor
     assert "far slower" in (await core.stop_gate.check([core.me])).reason
 
 
+@pytest.mark.long
 @in_quiet_world
 async def test_what_a_drive_has_missed_in_an_outage_counts_at_once(world, core):
     async def interrupt():

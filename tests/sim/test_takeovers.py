@@ -87,6 +87,7 @@ async def find_bucket_during_a_system_change(rng, trace):
         assert [ref.drive for ref in world.newest_layout.system] == [new.drive_id]
 
 
+@pytest.mark.long
 def test_a_system_set_that_takes_over_at_once_is_caught(monkeypatch):
     simulate(find_bucket_during_a_system_change, seed=1)
 

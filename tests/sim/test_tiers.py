@@ -313,6 +313,7 @@ def test_each_step_is_in_the_change_feed():
     simulate(run, seed=1)
 
 
+@pytest.mark.long
 def test_a_download_continues_on_the_tier_when_the_shards_are_gone():
     async def run(rng, trace):
         async with tier_world(rng, trace) as (world, bucket):

@@ -215,6 +215,7 @@ def test_attributes_of_a_deleted_null_version_move_nothing_back(monkeypatch):
     at_every_access(race, Versioning.UNVERSIONED)
 
 
+@pytest.mark.long
 def test_a_bucket_is_not_empty_while_its_last_versions_move_back():
     async def race(key, pause_at):
         await key.put(3)

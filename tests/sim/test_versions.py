@@ -31,8 +31,8 @@ def test_the_same_seed_gives_the_same_trace(world):
 # -- mutants
 
 
+@pytest.mark.long
 @pytest.mark.sim
-@pytest.mark.slow
 def test_a_null_version_that_replaces_the_others_is_caught(monkeypatch):
     right = mutations._introduce
 

@@ -54,6 +54,7 @@ def test_a_jump_shortens_no_grace_period():
     run(scenario)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True])
 def test_garbage_from_a_start_in_the_future_goes_after_its_grace_period(restarts):
     async def scenario(world, bucket):
@@ -160,6 +161,7 @@ def test_a_node_that_has_started_ahead_stays_in_doubt_when_another_jumps_to_its_
     run(scenario)
 
 
+@pytest.mark.long
 def test_a_common_jump_outlasts_restarts_in_turn_that_forget_it():
     async def scenario(world, bucket):
         world.set_clocks(NODES, 60 * DAY_MS)

@@ -159,6 +159,7 @@ async def start(keyring, name, given, **options):
     return node
 
 
+@pytest.mark.long
 @with_keyrings
 async def test_only_a_node_whose_configuration_has_changed_adopts_a_pair_and_only_a_new_one(
     world, keyring
@@ -178,6 +179,7 @@ async def test_only_a_node_whose_configuration_has_changed_adopts_a_pair_and_onl
         assert node.is_given_ignored == (given != in_force)
 
 
+@pytest.mark.long
 @with_keyrings
 async def test_a_single_node_does_not_undo_a_rotation(world, keyring):
     node = keyring("a", GIVEN, adopts_given=True)
@@ -208,6 +210,7 @@ async def test_an_older_store_that_was_never_rotated_adopts_a_new_pair(world, ke
         )
 
 
+@pytest.mark.long
 @with_keyrings
 async def test_a_pair_that_was_replaced_before_the_upgrade_is_not_adopted_again(world, keyring):
     node = await start(keyring, "a", SECOND, formed_level=OLDEST_FORMED_LEVEL)
@@ -269,6 +272,7 @@ async def test_a_new_root_secret_is_what_an_editor_shows(world, keyring):
         assert file_of(node) == GIVEN
 
 
+@pytest.mark.long
 @with_keyrings
 async def test_a_stored_root_secret_with_a_bom_works_until_it_is_rotated_and_then_never(
     world, keyring

@@ -316,6 +316,7 @@ async def put_damaged(w: World, data: bytes, offsets: list[int], *, is_readable=
         assert await read_all(w.local.store, w.bucket, b"key") == data
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("offsets", [[1000, 70_000, 140_000], [-1] * 6], ids=["stripes", "footers"])
 async def test_damage_in_more_shards_than_the_parity_may_still_be_repaired(tmp_path, offsets):
     async with world(tmp_path) as w:

@@ -145,6 +145,7 @@ async def test_an_impossible_replacement_is_refused_with_advice(machine):
             assert (status, reason in why) == (400, True), why
 
 
+@pytest.mark.long
 async def test_a_replacement_that_would_lose_data_needs_consent(machine):
     machine.drives = 4  # 2+2: three are needed to change anything
     async with machine.running():

@@ -189,6 +189,7 @@ def swap(one, other):
     one.with_name("swapped").rename(other)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_restarted", [True, False])
 async def test_the_real_disk_serves_again_after_its_old_copy(tmp_path, is_restarted):
     async with start(tmp_path):

@@ -113,6 +113,7 @@ async def test_stalled_uploads_hold_only_what_has_arrived(autojump_clock, upload
     assert await uploads.run(OTHER_URL, Client(CHUNK)) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("burst", [STRIPE - 1, STRIPE, 2 * STRIPE - 1])
 @pytest.mark.parametrize(("has_keys", "bystander"), [(False, OTHER_URL), (True, OTHER_CLIENT)])
 async def test_uploads_that_stall_near_the_end_of_a_stripe_delay_no_other(

@@ -100,9 +100,9 @@ async def test_two_broken_drives_are_tolerated(
             assert await read_all(store, faulty.bucket, key) == noise(size, 2)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["hung", "hung-stages", "hung-reads"])
-@pytest.mark.parametrize("lost", [(0, 1), pytest.param((2, 5), marks=pytest.mark.long)])
+@pytest.mark.parametrize("lost", [(0, 1), (2, 5)])
 async def test_two_hung_drives_are_tolerated(
     tmp_path: Path, mode: Mode, lost: tuple[int, int]
 ) -> None:
@@ -193,8 +193,9 @@ async def test_damaged_files_are_read_correctly_and_queued_for_repair(
             assert found == [1, 0, 0, 1, 0, 0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["fine", "hung-read"])
-@pytest.mark.parametrize("size", [200_000, pytest.param(MI, marks=pytest.mark.long), 5 * MI])
+@pytest.mark.parametrize("size", [200_000, MI, 5 * MI])
 async def test_wrong_bytes_with_valid_checksums_are_detected(
     tmp_path: Path, size: int, mode: Mode
 ) -> None:
@@ -294,6 +295,7 @@ async def test_a_hedged_read_does_not_wait_for_the_digests_of_a_stalled_drive(
             assert await read_range(found, 0, MI) == data[:MI]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["faulty", "gone", "hung"])
 async def test_deleting_a_bucket_tolerates_two_failed_drives_but_not_three(
     tmp_path: Path, mode: Mode

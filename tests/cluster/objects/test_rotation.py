@@ -64,6 +64,7 @@ async def test_all_drives_serve_reads_and_nothing_is_decoded(tmp_path, monkeypat
         assert [drive.reads for drive in cached.drives] == [4] * 6
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("rotation", "size"), [(1, 300_001), (3, 4 * MI + 3), (5, MI)])
 async def test_a_rotated_body_is_rebuilt_read_and_salvaged(tmp_path, rotation, size):
     async with open_cached(tmp_path) as cached:

@@ -114,6 +114,7 @@ def _judge(_: Upload, parts: Sequence[Part]) -> BodySummary:
     return BodySummary(etag=f"multi-{len(parts)}", attributes=b"")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [3, 20])
 async def test_multipart(tmp_path: Path, count: int) -> None:
     async with open_store(tmp_path) as local:

@@ -54,6 +54,7 @@ async def test_spilled_versions_count_once(world, bucket):
     assert (await check_usage(store, bucket)).versions == 5
 
 
+@pytest.mark.long
 @in_cluster
 async def test_a_node_that_has_missed_writes_does_not_rely_on_its_own_drives(world, bucket):
     store = world.processes[NODES[0]].store

@@ -367,6 +367,7 @@ async def test_an_upload_begun_in_the_old_versioning_mode_commits_in_the_new_one
         assert marker.delete_marker
 
 
+@pytest.mark.long
 async def test_old_versions_are_read_tagged_and_deleted_wherever_they_are(opening: Opening) -> None:
     async with opening() as store:
         bucket = await store.create_bucket("bucket", "me", b"")

@@ -245,6 +245,7 @@ def test_a_guess_counts_against_its_address_although_there_is_no_directory(node)
     assert guess(ADDRESS_BURST) == 429
 
 
+@pytest.mark.long
 def test_a_stolen_session_cannot_guess_the_password_of_its_user(node):
     add_user(node, "bob", {"Action": "s3:*"})
     change(as_root(node), "/user/password", user="bob", password=PASSWORD)

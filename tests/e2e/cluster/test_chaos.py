@@ -316,6 +316,7 @@ def test_full_drives_refuse_cleanly_and_deletes_free_space(tmp_path):
         )
 
 
+@pytest.mark.long
 def test_a_graceful_stop_finishes_requests_in_flight(tmp_path):
     with running_node(tmp_path, drives=2) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)

@@ -110,6 +110,7 @@ def test_a_wrong_secret_and_a_weak_one_are_named(nodes):
     third.wait_logged("the cluster secret is too weak")
 
 
+@pytest.mark.long
 def test_an_empty_node_that_is_its_only_seed_forms_a_store_only_when_it_is_told_to(nodes):
     node = nodes[0]
     name, peer_port, own_seed, *_ = node.arguments

@@ -240,6 +240,7 @@ def test_long_listings_have_pages_and_a_bucket_can_be_deleted_with_them(console,
         read(node, "many")
 
 
+@pytest.mark.long
 def test_a_directory_is_renamed_and_an_object_whose_name_is_taken_stays(console, page, node):
     fill_bucket(node, "tidy", {"old/a": b"1", "old/b/c": b"2", "new/a": b"other"})
     console.visit("/objects/tidy")

@@ -122,7 +122,7 @@ def test_tls_the_standard_services_and_a_graceful_stop(tmp_path):
         assert all(line.startswith("20") for line in node.log.read_text().splitlines())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_slow_callers_are_cancelled_and_cannot_delay_a_stop(tmp_path):
     short = dict.fromkeys(("S3_HEAD_SECONDS", "S3_STOP_SECONDS"), 2)
     short |= dict.fromkeys(("S3_UPLOAD_PAUSE_SECONDS", "S3_DOWNLOAD_PAUSE_SECONDS"), 4)

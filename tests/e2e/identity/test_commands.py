@@ -46,6 +46,7 @@ def test_an_application_keeps_the_key_that_it_had_in_minio(node, tmp_path):
     assert "old secret" not in node.log.read_text()
 
 
+@pytest.mark.long
 def test_a_user_manages_its_own_credentials_without_gaining_rights(node, tmp_path):
     for name in ("ann", "bob"):
         send_request(node.state, iam.AddUser(name, ("readonly",)))

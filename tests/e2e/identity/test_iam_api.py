@@ -160,6 +160,7 @@ def test_what_is_not_supported_is_refused_with_the_codes_of_iam(node, iam):
         )
 
 
+@pytest.mark.long
 def test_every_action_is_refused_to_those_whom_the_admin_api_refuses(node, iam):
     everything = {"Effect": "Allow", "Action": ["*", "admin:*"], "Resource": "*"}
     send_request(node.state, buckets.CreateAccount("iam-tenant"))

@@ -78,6 +78,7 @@ def test_claims_give_policies_and_fill_their_variables(node, provider, assume):
     assert code(assume, token=provider.id_token("bob", "storectl")) == "AccessDenied"
 
 
+@pytest.mark.long
 def test_the_aws_cli_finds_its_web_identity_in_the_environment(node, provider, tmp_path):
     provider.set_claims("job", policy=["readonly"])
     (tmp_path / "token").write_text(provider.id_token("job", "storectl") + "\n")

@@ -133,6 +133,7 @@ def test_the_advice_does_not_count_a_new_drive_that_has_failed(tmp_path):
         assert node.status()["code_advice"]["code"] == "1+1"
 
 
+@pytest.mark.long
 def test_the_advice_for_a_drive_that_blocks_a_change_is_not_to_wait_for_that_change(tmp_path):
     with running_node(tmp_path, drives=4, arguments=("--erasure=3+1",)) as node:
         json_output(node, "heal", "pause")

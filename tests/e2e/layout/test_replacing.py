@@ -89,6 +89,7 @@ def test_two_drives_of_one_node_are_replaced_and_two_others_may_be_lost(tmp_path
         check(node)
 
 
+@pytest.mark.long
 def test_the_path_of_an_unnamed_drive_is_formatted_only_on_request(tmp_path):
     with running_node(tmp_path, drives=3) as node:
         assert node.stop() == 0

@@ -159,6 +159,7 @@ def test_uuids_are_kept_and_a_null_version_is_replaced_by_the_next(stores):
         assert ids == ["null", uuid, "null"]
 
 
+@pytest.mark.long
 def test_what_is_not_carried_over_is_reported_and_newer_data_stays(stores, tmp_path):
     (source, target), old, new = stores.nodes, stores.old, stores.new
     for s3 in (old, new):

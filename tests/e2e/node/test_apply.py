@@ -258,6 +258,7 @@ def test_remotes_tiers_targets_and_access_logs_are_declared(node):
     ]
 
 
+@pytest.mark.long
 def test_an_invalid_file_changes_nothing(node):
     for text, message in {
         "users: {ann: {polices: []}}": "unknown field `polices` - at `$.users.ann`",
@@ -278,6 +279,7 @@ def test_an_invalid_file_changes_nothing(node):
     assert not any(export(node).values())
 
 
+@pytest.mark.long
 def test_an_exported_policy_that_names_a_removed_user_can_be_applied_unchanged(node):
     statement = {
         "Effect": "Allow",
@@ -302,6 +304,7 @@ def test_an_expired_key_does_not_keep_the_rest_from_being_applied(node):
     assert apply(node, declared) == ["create user ann", "create bucket bkt"]
 
 
+@pytest.mark.long
 def test_a_node_applies_its_file_before_it_serves_and_survives_a_bad_one(tmp_path):
     file = tmp_path / "store.yaml"
     file.write_text(EXAMPLE)

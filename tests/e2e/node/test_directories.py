@@ -66,6 +66,7 @@ def test_an_unmounted_single_drive_does_not_become_a_new_store(tmp_path):
         assert str(node.drive(1)) in refused(node)
 
 
+@pytest.mark.long
 def test_a_new_store_is_formed_on_request_and_the_former_one_stays_intact(tmp_path):
     with running_node(tmp_path, drives=2) as node:
         ask(node, "PUT", "/kept")

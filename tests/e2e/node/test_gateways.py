@@ -360,6 +360,7 @@ def test_the_bytes_of_large_objects_bypass_all_storage_processes(tmp_path):
             assert client.ask("GET", "/some/huge")[2] == body
 
 
+@pytest.mark.long
 def test_a_new_gateway_needs_no_library_and_no_dial_for_its_first_large_read(tmp_path):
     with running_cluster(tmp_path, drives=1, erasure="2+1", workers=2) as cluster:
         first, second, _ = cluster.nodes

@@ -160,6 +160,7 @@ def test_the_root_key_pair_is_rotated(node):
     assert new["secret_key"] not in node.log.read_text()
 
 
+@pytest.mark.long
 def test_a_users_key_gets_a_new_secret(node):
     old = json.loads(text_output(node, "key", "create", "ann", "--json"))
     assert ask(node, old, "GET", "/kept/key") == (200, BODY)
@@ -170,6 +171,7 @@ def test_a_users_key_gets_a_new_secret(node):
     text_output(node, "key", "rotate", status=exits.USAGE)
 
 
+@pytest.mark.long
 def test_a_configured_root_key_pair_must_be_changed_where_it_is_configured(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         rotated = node.storectl("key", "rotate", "--root")
@@ -183,6 +185,7 @@ def test_a_configured_root_key_pair_must_be_changed_where_it_is_configured(tmp_p
         node.start()
 
 
+@pytest.mark.long
 def test_an_interrupted_replacement_is_finished_and_a_given_root_key_pair_stays(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         text_output(node, "user", "add", "ann", "--policy", "readonly")

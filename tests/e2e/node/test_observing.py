@@ -183,6 +183,7 @@ def test_trace_and_top_show_the_requests_of_other_nodes(cluster, remote):
 
 def test_refused_admin_calls_are_audited_and_health_checks_are_not(cluster, remote, monkeypatch):
     node = cluster.nodes[1]
+    assert ask(cluster, 1, "HEAD", "/seen") == 200
     run(node, "user", "add", "ann")
     pair = json.loads(run(node, "key", "create", "ann", "--json"))
     monkeypatch.setenv("STORECTL_ACCESS_KEY", pair["access_key"])

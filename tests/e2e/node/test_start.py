@@ -99,6 +99,7 @@ def test_a_state_directory_on_a_drive_is_refused(tmp_path):
     assert "is on a drive" in log
 
 
+@pytest.mark.long
 def test_an_interrupted_start_is_finished_by_the_next(tmp_path):
     with running_node(tmp_path, drives=3) as node:
         assert node.stop() == 0

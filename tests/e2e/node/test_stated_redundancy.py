@@ -34,6 +34,7 @@ def test_the_log_and_the_metrics_say_that_a_store_has_no_parity(tmp_path):
         Scraper(node, create_token(node, "admin:GetMetrics")).has("cluster_has_parity", 0)
 
 
+@pytest.mark.long
 def test_six_directories_on_one_disk_do_not_tolerate_its_loss(tmp_path):
     warning = (
         "all 6 drives are directories on one disk, so at best the store survives the loss of 2 directories, but not "

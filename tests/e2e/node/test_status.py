@@ -62,6 +62,7 @@ def test_drives_that_are_out_keep_their_positions_and_a_lost_quorum_is_exit_stat
         client.close()
 
 
+@pytest.mark.long
 def test_half_of_a_mirror_promises_no_reads_and_takes_no_large_objects_until_it_is_whole(tmp_path):
     with running_node(tmp_path, drives=2) as node:
         assert ask(node, "PUT", "/bucket")[0] == 200

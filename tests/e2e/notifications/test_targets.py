@@ -197,6 +197,7 @@ def test_refused_messages_block_no_others_and_are_replayed_or_discarded(scene):
         assert scene.admin(api.ListDeadLetters(scene.name)) == []
 
 
+@pytest.mark.long
 def test_failing_messages_at_the_head_of_a_backlog_do_not_starve_the_rest(scene):
     with Receiver(lambda _: 503) as hook:
         scene.add_target("webhook", hook.url)

@@ -63,6 +63,7 @@ def test_damage_that_no_client_has_read_is_found_and_repaired(tmp_path):
         client.close()
 
 
+@pytest.mark.long
 def test_an_unrepairable_object_is_reported_until_it_is_readable_again(tmp_path):
     with running_node(tmp_path, drives=3) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
@@ -107,6 +108,7 @@ def test_a_pause_survives_a_restart(tmp_path):
         assert json_output(node, "heal", "resume")["paused"] is False
 
 
+@pytest.mark.long
 def test_the_scrub_window_is_exported_applied_and_reported_if_it_is_too_short(
     tmp_path, monkeypatch
 ):

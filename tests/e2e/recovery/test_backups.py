@@ -332,6 +332,7 @@ def test_a_key_falls_back_to_the_version_whose_data_the_copy_has(tmp_path, is_la
         check()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_overlapping", [True, False])
 def test_a_copy_that_overlaps_a_stop_is_told_from_an_unfinished_restore(tmp_path, is_overlapping):
     original = tmp_path / "original"
@@ -436,6 +437,7 @@ def test_a_copy_that_outlasts_the_grace_period_has_each_key_or_names_it(
         assert any(MISSING_OBJECTS_FILE in text for text in node.status()["warnings"])
 
 
+@pytest.mark.long
 def test_a_rotation_removes_the_past_from_the_journal(node, tmp_path):
     journal, content = node.drive(1) / JOURNAL_FILE, b"the content of a deleted object"
     ask(node, "PUT", "/data")
@@ -450,6 +452,7 @@ def test_a_rotation_removes_the_past_from_the_journal(node, tmp_path):
     block_until(lambda: content not in journal.read_bytes())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "fault",
     ["garbage", *(pytest.param(fault, marks=LONG) for fault in ("zeros", "deleted", "journal"))],

@@ -141,6 +141,7 @@ def test_the_first_disk_is_released_only_after_the_state_directory_has_moved(tmp
             assert read_object(node) == BODY
 
 
+@pytest.mark.long
 def test_growth_stops_where_no_spare_record_can_be_kept(tmp_path, environment):
     environment["XDG_STATE_HOME"] = os.devnull
     with (

@@ -128,6 +128,7 @@ def test_a_backup_that_does_not_open_the_drives_is_named_before_the_fork(tmp_pat
         ask(copy, "PUT", "/data")
 
 
+@pytest.mark.long
 def test_the_drives_of_a_store_that_once_moved_are_not_mistaken_for_copies(original, tmp_path):
     node, parent = original
     moved, backup, passphrase = copy_of(node, tmp_path / "moved"), tmp_path / "b", tmp_path / "p"
@@ -150,6 +151,7 @@ def test_a_fork_leaves_the_state_directory_of_a_stopped_original_alone(original,
     assert {path.name: path.stat().st_mtime_ns for path in copy.state.iterdir()} == before
 
 
+@pytest.mark.long
 def test_an_interrupted_fork_does_not_start_and_is_finished_by_the_same_command(original, tmp_path):
     node, parent = original
     copy = copy_of(node, tmp_path / "copy")

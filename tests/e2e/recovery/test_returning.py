@@ -74,6 +74,7 @@ def test_a_faulty_drive_is_rebuilt_in_its_directory_only_while_the_others_can_fi
         check(node, "before")
 
 
+@pytest.mark.long
 def test_a_store_of_one_drive_says_how_to_recover_when_index_and_journal_are_damaged(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         assert write(node, "before") == 200

@@ -100,6 +100,7 @@ def test_without_any_secret_the_cluster_returns_with_all_plain_objects(tmp_path)
             assert client.ask("GET", "/data/new")[2] == b"secret"
 
 
+@pytest.mark.long
 @entry(DRIVES_OUT)
 def test_a_stopped_node_readmits_all_its_drives(tmp_path):
     with running_node(tmp_path / "node", drives=2) as node:

@@ -148,6 +148,7 @@ def test_the_replicas_of_imported_versions_have_their_uuids(pair):
     assert pair.there.get_object_tagging(**named)["TagSet"] == tagging(new="tag")["TagSet"]
 
 
+@pytest.mark.long
 @BOTH_KINDS
 def test_changes_wait_while_the_link_is_cut_and_a_lost_response_makes_no_duplicate(pair):
     pair.set_rules()
@@ -184,6 +185,7 @@ def test_shared_bodies_are_sent_in_full_and_shared_again_on_the_target(pair):
         assert call_node(node.state, ListBucketUsage(pair.name))[0].account_saved_bytes == 27_000
 
 
+@pytest.mark.long
 @BOTH_KINDS
 def test_an_upload_continues_with_its_missing_parts(pair):
     pair.set_rules()
@@ -211,6 +213,7 @@ def test_a_shared_part_arrives_although_its_etag_is_not_its_md5(pair):
     pair.assert_equal()
 
 
+@pytest.mark.long
 @BOTH_KINDS
 def test_a_refused_object_blocks_no_other_and_arrives_when_it_is_allowed(pair):
     denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject"}
@@ -230,6 +233,7 @@ def test_a_refused_object_blocks_no_other_and_arrives_when_it_is_allowed(pair):
     assert pair.status_of("refused") == "COMPLETED"
 
 
+@pytest.mark.long
 @BOTH_KINDS
 def test_existing_objects_and_resync(pair, is_plain):
     here, there, name = pair.here, pair.there, pair.name
@@ -292,6 +296,7 @@ def stepped_clock(request, pair):
     call_node(pair.east.state, InjectClockError(0))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("stepped_clock")
 def test_pending_changes_are_replicated_if_they_match_the_changed_filter(pair):
     name = pair.name
@@ -320,6 +325,7 @@ def test_pending_changes_are_replicated_if_they_match_the_changed_filter(pair):
     assert set(contents(pair.there, name)) == {"in/created", "out", "in/waits", "in/tagged"}
 
 
+@pytest.mark.long
 @BOTH_KINDS
 def test_verify_reports_a_different_current_version_until_its_advice_is_followed(pair):
     here, there, name = pair.here, pair.there, pair.name

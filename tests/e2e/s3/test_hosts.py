@@ -79,6 +79,7 @@ def test_root_starts_the_store_of_another_user_only_when_told_to(tmp_path):
         assert ask(node, "PUT", "/bucket")[0] == 200
 
 
+@pytest.mark.long
 @needs_ipv6
 def test_clients_and_peers_connect_over_ipv4_and_ipv6(tmp_path):
     port = free_port()
@@ -98,6 +99,7 @@ def test_clients_and_peers_connect_over_ipv4_and_ipv6(tmp_path):
             assert ask(second, "GET", "/bucket/key") == (200, b"data")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("workers", [1, 2])
 def test_sighup_reloads_the_certificate_and_the_reloadable_settings(tmp_path, workers):
     file = tmp_path / "storectl.toml"

@@ -136,6 +136,7 @@ def test_a_tiered_object_reads_as_before_and_its_copy_is_deleted_with_it(node, r
     block_until(lambda: list_keys(remote, "cold") == ["of-someone-else"])
 
 
+@pytest.mark.long
 def test_a_tiered_version_releases_its_shared_bodies_and_leaves_them_to_the_others(node, remote):
     def shared_bytes():
         return call_node(node.state, ListBucketUsage("twins"))[0].account_shared_bytes
@@ -244,6 +245,7 @@ def cleanups_of(node, tier):
     return next(one["cleanups"] for one in tiers if one["tier"] == tier)
 
 
+@pytest.mark.long
 def test_salvage_reads_tiered_versions_from_a_download(node, remote, tmp_path):
     add_tier(node, "RESCUED", remote, "rescued")
     ask(node, "PUT", "/lost")

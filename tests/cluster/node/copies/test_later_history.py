@@ -79,6 +79,7 @@ async def test_a_node_from_before_the_growth_does_not_start_beside_its_peer(tmp_
         await fails_to_start("made before the node at .* joined", start(tmp_path, "first"))
 
 
+@pytest.mark.long
 @in_time
 async def test_a_node_from_before_the_growth_stops_when_its_peer_returns(tmp_path):
     await grow_and_restore(tmp_path)

@@ -56,6 +56,7 @@ async def test_a_removed_node_cannot_connect_under_any_identity_or_with_a_token(
             assert len(first.layout.nodes) == 3
 
 
+@pytest.mark.long
 @in_time
 async def test_a_member_gets_its_key_back_from_its_drives_or_by_a_new_authority(tmp_path):
     state, copy = tmp_path / "second/state", tmp_path / "second/drive" / KEY_COPY_FILE

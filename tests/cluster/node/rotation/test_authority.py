@@ -138,6 +138,7 @@ async def test_a_member_returns_from_the_new_backup_even_after_a_start_from_the_
         assert state.list_keys() == [first.core.vault.key]
 
 
+@pytest.mark.long
 async def test_an_outdated_backup_never_silently_restores_an_authority(tmp_path, is_recorded):
     async with start(tmp_path, "first") as first:
         outdated, state = back_up(first), first.keyring.directory
@@ -190,6 +191,7 @@ async def test_a_retired_master_key_is_reported_and_not_replaced(tmp_path, is_re
         assert await first.replace_master_key() is not None
 
 
+@pytest.mark.long
 async def test_a_rotation_that_began_before_a_revocation_ends_but_does_not_count(tmp_path):
     async def is_warned(text):
         return text in " ".join((await describe_cluster(first)).warnings)

@@ -152,6 +152,7 @@ async def test_the_remains_of_deleted_records_do_not_reveal_the_previous_key(tmp
         assert open_escrowed_keys(two, tmp_path / "after") == set()
 
 
+@pytest.mark.long
 async def test_the_key_is_not_used_until_every_member_can_unwrap_it(tmp_path):
     server = LocalKeyServer()
     async with start(tmp_path, "one", server) as one, start(tmp_path, "two", None, one) as two:

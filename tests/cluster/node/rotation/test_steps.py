@@ -197,6 +197,7 @@ async def test_sessions_last_until_the_old_key_is_dropped(tmp_path):
     assert judge_last_backup(store.state) == "current"
 
 
+@pytest.mark.long
 async def test_nothing_depends_on_the_key_of_a_cancelled_rotation(tmp_path):
     store = Store(tmp_path)
     async with store.running() as node:
