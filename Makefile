@@ -248,7 +248,8 @@ fuzz: .cache/fuzz/.installed
 proofs: $(STAMP)
 	@$(BIN)/python -m tests.proofs $(PROOFS)
 
-# Builds the wheel and the sdist in dist/. Then it installs each with each of PYTHONS, and stores an object in a node.
+# Builds the wheel and the sdist in dist/. Then it installs each, and the last commit by its git URL, with each of
+# PYTHONS, and stores an object in a node.
 PYTHONS ?= $(PYTHON)
 dist: $(STAMP)
 	@$(BIN)/python -m hatchling build

@@ -1,4 +1,4 @@
-"""Installs each package in dist/ with each given Python, as a user would, and runs a node from it. See `make dist`."""
+"""Installs the packages in dist/ and the last commit with each given Python, and runs a node. See `make dist`."""
 
 import os
 import subprocess
@@ -12,8 +12,8 @@ from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.tier.processes import ask
 
 
-def try_package(python: str, package: Path, root: Path) -> None:
-    """Installs the package below `root`, and stores an object in a node that has a gateway and a peer port."""
+def try_package(python: str, package: str, root: Path) -> None:
+    """Installs a file or a URL below `root`, and stores an object in a node that has a gateway and a peer port."""
 
     def run(*command):
         return subprocess.check_output(command, cwd=root, text=True).strip()
@@ -48,11 +48,12 @@ def try_package(python: str, package: Path, root: Path) -> None:
         status = node.stop()
     assert status == 0, node.log.read_text()
     assert "Traceback" not in node.log.read_text(), node.log.read_text()
-    print(f"{package.name} works with {run(installed, '--version')}", flush=True)
+    print(f"{package} works with {run(installed, '--version')}", flush=True)
 
 
 if __name__ == "__main__":
+    stem = ROOT / "dist" / f"storectl-{__version__}"
     for python in sys.argv[1:]:
-        for name in f"storectl-{__version__}-py3-none-any.whl", f"storectl-{__version__}.tar.gz":
+        for package in f"{stem}-py3-none-any.whl", f"{stem}.tar.gz", f"git+{ROOT.as_uri()}":
             with tempfile.TemporaryDirectory() as directory:
-                try_package(python, ROOT / "dist" / name, Path(directory))
+                try_package(python, package, Path(directory))
