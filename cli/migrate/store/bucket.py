@@ -58,6 +58,10 @@ _OWN_SETTING = (
     "it, repeat the command, and then set it again. --accept-source replaces it, and deletes what was written since "
     "the backup."
 )
+_REMOVED = (
+    "The interrupted run has restored this setting, and somebody has removed it since, so it stays removed. If the "
+    "bucket needs it, copy it from the backup with an S3 client."
+)
 _DONE_BEFORE = "The interrupted run has restored this bucket, so it stays as it is. --accept-source replaces it."
 _LOCKED = "Only the target has Object Lock, which cannot be turned off."
 _PAUSED = "Lifecycle rules are disabled in a backup. A restore enables them again."
@@ -171,6 +175,13 @@ class BucketCopier:
             self._run.report.add(finding)
         return bool(subjects)
 
+    def _report_removed_settings(
+        self, name: str, actual: BucketSettings, wanted: BucketSettings
+    ) -> None:
+        for subject in list_own_settings(wanted, actual):
+            finding = Finding(is_loss=False, reason=_REMOVED, bucket=name, subject=subject)
+            self._run.report.add(finding)
+
     async def _clear_the_way(self, name: str) -> None:
         """Removes the settings that the source no longer has, if they would refuse or alter the copies."""
         actual = await self._target.read_settings(name)
@@ -239,9 +250,10 @@ class BucketCopier:
             self._run.report.add(Finding(is_loss=False, reason=reason, bucket=name))
         if bucket.is_new and self._run.is_dry_run:
             return False
-        if has_mark(bucket.provenance, SETTLED):
-            return True
         actual = await self._target.read_settings(name)
+        if has_mark(bucket.provenance, SETTLED):
+            self._report_removed_settings(name, actual, wanted)
+            return True
         is_protected = self._keeps_settings(name) or (bucket.is_from_backup and bucket.is_new)
         if is_protected and self._report_own_settings(name, actual, wanted):
             return False

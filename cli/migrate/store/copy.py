@@ -69,7 +69,10 @@ class StoreCopy:
             return
         for name in self._chosen:
             await self._restore_alone(name)
-        async with reporting(self._run, "the end of the restore"):
+        async with reporting(self._run, "quotas"):
+            await self._limits.keep_changed_quotas()
+            for name in sorted(self._buckets.copied):
+                await self._limits.copy_bucket_quota(name)
             await self._buckets.end_restore()
 
     async def _copy_store(self) -> None:
@@ -103,7 +106,7 @@ class StoreCopy:
             report.add(Finding(is_loss=True, reason=SURPLUS_BUCKET, bucket=name))
 
     async def _restore_alone(self, name: str) -> None:
-        """Restores a bucket, and leaves the identities, their quotas and the encryption keys as they are."""
+        """Restores a bucket without its quota, and leaves the identities and the encryption keys as they are."""
         original = self._source.buckets.get(name)
         copy = self._target.buckets.get(name)
         is_in_use = copy is not None and not (copy.is_empty or is_marked(copy))
@@ -117,10 +120,6 @@ class StoreCopy:
             if not self._run.accepts_source:
                 self._limits.keep_own_quotas(name)
             await self._buckets.copy(self._run, name)
-            if name in self._buckets.copied:
-                async with reporting(self._run, "quotas"):
-                    await self._limits.keep_changed_quotas()
-                    await self._limits.copy_bucket_quota(name)
             return
         self._run.report.add(Finding(is_loss=True, reason=refusal, bucket=name))
 

@@ -41,6 +41,10 @@ def policy_for(name, effect):
     return policy_text(Effect=effect, Principal="*", Action="s3:GetObject", Resource=resource)
 
 
+def reached_at(url, node):
+    return SimpleNamespace(endpoint=url, access_key=node.access_key, secret_key=node.secret_key)
+
+
 @contextmanager
 def paused_restore(backup, target, is_due, *more):
     """Yields a restore that waits before the first request which `is_due`, or None if it has ended without one."""
@@ -53,9 +57,7 @@ def paused_restore(backup, target, is_due, *more):
         return data
 
     with relay(target, change_requests=hold) as (url, _):
-        behind = SimpleNamespace(
-            endpoint=url, access_key=target.access_key, secret_key=target.secret_key
-        )
+        behind = reached_at(url, target)
         with subprocess.Popen(
             **migration(backup, behind, *WHOLE, "--parallel=1", *more)
         ) as command:
@@ -156,3 +158,26 @@ def test_a_bucket_from_an_earlier_restore_does_not_count_as_restored_again(backu
         with paused_restore(backup, new, is_due, "--accept-source") as command:
             command.kill()
         assert subjects(copy_store(backup, new, status=1)) == ["second"]
+
+
+def test_a_repeated_restore_names_the_setting_that_it_leaves_removed(backup, tmp_path):
+    with new_store(tmp_path) as new, closing(connect(new)) as s3:
+        with paused_restore(backup, new, lambda data: data.startswith(AMONG_ACLS)) as command:
+            delete_policy(s3)
+            command.kill()
+        (finding,) = copy_store(backup, new)["findings"]
+        (example,) = finding["examples"]
+        assert (example["bucket"], example["subject"]) == ("first", "policy")
+        assert not is_public(new, "by-policy")
+
+
+def test_the_restore_of_one_bucket_can_be_repeated_until_it_has_its_quota(backup, tmp_path):
+    def spoil(data):
+        return data.replace(b"/_storectl/SetBucketQuota", b"/_storectl/SetBucketQuotA")
+
+    with new_store(tmp_path) as new:
+        with relay(new, change_requests=spoil) as (url, _):
+            report = copy_store(backup, reached_at(url, new), "first", status=1)
+        assert subjects(report) == ["quotas"]
+        copy_store(backup, new, "first")
+        assert list_quotas(new) == [QUOTA]
