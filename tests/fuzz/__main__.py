@@ -1,7 +1,7 @@
 """Runs fuzz targets under libFuzzer: `make fuzz [TARGET=xml] [SECONDS=300]`.
 
 The corpus of each target is kept in .cache/fuzz/TARGET/, and an input that fails is written beside it. To run such an
-input again: `.venv/bin/python -m tests.fuzz TARGET --replay FILE`.
+input again: `.cache/fuzz/bin/python -m tests.fuzz TARGET --replay FILE`.
 """
 
 import hashlib
@@ -17,6 +17,7 @@ from pathlib import Path
 import atheris
 import click
 
+from tests.fuzz import backports
 from tests.fuzz.harness import BASE_BYTES, BASE_SECONDS, run_with_repetitions, run_within_budget
 
 # Instrumenting a module is slow, so of the cluster only those are named that decode the bytes of peers.
@@ -49,6 +50,7 @@ AWKWARD_VALUES = [
 def main(names, seconds, replay):
     """Fuzzes the named targets, or all, as many at a time as there are cores."""
     assert set(INSTRUMENTED) <= set(sys.modules), "a module in INSTRUMENTED has moved"
+    backports.install()
     if replay is not None:
         try_input(TARGETS[names[0]], replay.read(), always_measure=True)
         return
