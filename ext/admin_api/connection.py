@@ -11,13 +11,16 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, cast
 
+import h11
 import hypercorn
 import trio
 from hypercorn.app_wrappers import ASGIWrapper
 from hypercorn.protocol.h2 import H2Protocol
+from hypercorn.protocol.h11 import H11Protocol
 from hypercorn.trio.tcp_server import TCPServer
 from hypercorn.trio.worker_context import WorkerContext
 from hypercorn.typing import ConnectionState
+from hypercorn.utils import ClientDisconnectedError
 from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
@@ -66,6 +69,16 @@ class WebConnection:
         """Whether Hypercorn has switched to HTTP/2, as it does at the preface (RFC 9113, 3.4)."""
         return self._server is not None and isinstance(self._server.protocol.protocol, H2Protocol)
 
+    @property
+    def has_whole_request(self) -> bool:
+        """Whether all of the current request has arrived."""
+        return self._client_state in {h11.DONE, h11.MUST_CLOSE}
+
+    @property
+    def _client_state(self) -> object:
+        protocol = self._server and self._server.protocol.protocol
+        return protocol.connection.their_state if isinstance(protocol, H11Protocol) else None
+
     async def serve(
         self, app: ASGIApp, config: hypercorn.Config, tls: ssl.SSLContext | None, emit: Emit
     ) -> None:
@@ -113,6 +126,8 @@ class WebConnection:
         self._has_unread_body = not exchange.has_whole_body
         if not exchange.has_ended:
             self.abort()  # a truncated response must not look complete
+        elif self._client_state is h11.SEND_BODY:
+            await self._stream.aclose()  # Hypercorn would read the rest, however long it is
 
 
 class _Exchange:
@@ -149,6 +164,13 @@ class _Exchange:
         raise ClientDisconnect
 
     async def send(self, message: Message) -> None:
+        try:
+            await self._pass_on(message)
+        except* ClientDisconnectedError:
+            self._connection.abort()
+        await trio.lowlevel.checkpoint_if_cancelled()
+
+    async def _pass_on(self, message: Message) -> None:
         is_last = message["type"] == "http.response.body" and not message.get("more_body")
         if not is_last:
             await self._send(message)
@@ -217,7 +239,9 @@ class _LimitedStream:
                 data = bytes(await self._stream.receive_some(max_bytes))
         if not data:
             await self._connection.close_when_idle()
-            raise trio.ClosedResourceError
+            # After an empty read, Hypercorn still sends the response. After an error, it tells the application.
+            if not self._connection.has_whole_request:
+                raise trio.ClosedResourceError
         return data
 
     async def send_eof(self) -> None:

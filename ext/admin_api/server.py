@@ -1,10 +1,13 @@
 """Accepts the connections of the admin listener, and limits their number."""
 
+import sys
 from collections.abc import Iterable, Sequence
 from functools import partial
+from typing import override
 
 import hypercorn
 import trio
+from hypercorn.logging import Logger
 from starlette.types import ASGIApp
 
 from cluster.base.listening import address_group
@@ -13,6 +16,14 @@ from ext.admin_api.connection import WebConnection
 from s3.http.certificate import Certificate
 from s3.http.guard import MAX_HEAD_BYTES
 from s3.http.server import ServerSettings
+
+
+class _RaisingLogger(Logger):
+    """Passes on the errors that Hypercorn would only log, so that they become events."""
+
+    @override
+    async def exception(self, message: str, *args: object, **kwargs: object) -> None:
+        raise sys.exception() or RuntimeError(message)
 
 
 class WebServer:
@@ -33,7 +44,8 @@ class WebServer:
         self._connections: set[WebConnection] = set()
         self._is_stopping = trio.Event()
         self._hypercorn = hypercorn.Config()
-        self._hypercorn.errorlog = None  # it would block on standard error; errors become events
+        self._hypercorn.errorlog = None  # it would block on standard error
+        self._hypercorn.logger_class = _RaisingLogger
         self._hypercorn.include_server_header = False
         self._hypercorn.h11_max_incomplete_size = MAX_HEAD_BYTES
         self.configure(settings)

@@ -143,6 +143,48 @@ async def test_a_stop_lets_a_request_finish():
         assert (await read_to_end(busy)).endswith(b"released")
 
 
+async def test_a_stop_lets_a_request_receive_the_rest_of_its_body():
+    async with serving() as world:
+        await world.connect(head("/held"))
+        stream = await world.connect(head("/echo", "Content-Length: 2", "Expect: 100-continue"))
+        await stream.receive_some()
+        await until(lambda: world.running)
+        world.server.stop()
+        await stream.send_all(b"hi")
+        assert (await read_to_end(stream)).endswith(b"hi")
+        world.release.set()
+
+
+async def test_a_client_that_has_closed_its_own_direction_gets_its_answer():
+    async with serving() as world:
+        stream = await world.connect(head("/held", close=False))
+        await stream.send_eof()
+        await until(lambda: world.running)
+        await ask(world, head("/echo"))
+        world.release.set()
+        assert (await read_to_end(stream)).endswith(b"released")
+    assert not world.events
+
+
+@pytest.mark.parametrize("path", ["/echo", "/endless"])
+async def test_a_client_that_leaves_within_its_body_is_no_bug(path):
+    async with serving(upload_pause_seconds=3600, download_pause_seconds=3600) as world:
+        stream = await world.connect(head(path, "Content-Length: 9") + b"x")
+        await stream.send_eof()
+        await read_to_end(stream)
+    assert not world.events
+
+
+async def test_a_connection_serves_requests_that_are_sent_at_once():
+    async with serving() as world:
+        sent = b"".join(
+            head(path, "Content-Length: 2", close=False) + b"hi"
+            for path in ("/echo", "/nothing", "/client", "/echo")
+        )
+        assert (await ask(world, sent + head("/echo"))).count(b"HTTP/1.1 ") == 5
+    assert not world.events
+
+
 @pytest.mark.parametrize(("path", "status"), [("/echo", b"413"), ("/nothing", b"404")])
 async def test_a_refusal_reaches_a_client_that_sends_a_large_body(path, status):
     async with serving() as world:
@@ -183,7 +225,9 @@ async def test_only_a_proxy_may_exceed_the_connections_of_an_address(proxies, an
 )  # fmt: skip
 async def test_other_protocols_are_not_served(upgrade):
     async with serving() as world:
-        sent = head("/held", "Connection: upgrade", *upgrade).replace(b"POST", b"GET")
+        sent = head("/held", "Connection: upgrade, http2-settings", *upgrade).replace(
+            b"POST", b"GET"
+        )
         await ask(world, sent)
     assert (world.running, world.events) == (0, [])
 
