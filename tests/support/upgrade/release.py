@@ -22,10 +22,10 @@ def check_out_release(directory: Path, commit: str = RELEASE) -> Path:
     if commit == RELEASE:  # from Python 3.15 on, int.from_bytes takes no view with a step
         checksums = directory / "cluster/engine/index/page_checksums.py"
         checksums.write_text(checksums.read_text().replace("[at::step]", "[at::step].tobytes()"))
-    # A release uses private names of the first two, so it gets its own versions, and what only these need. They take
-    # precedence in its directory.
+    # A release uses private names of the first three, so it gets its own versions, and what only these need. They
+    # take precedence in its directory.
     pins = re.findall(
-        r"^(?:aioquic|apsw|pyopenssl|service-identity)==\S+",
+        r"^(?:aioquic|apsw|hypercorn|pyopenssl|service-identity)==\S+",
         (directory / "requirements.txt").read_text(),
         re.MULTILINE,
     )
