@@ -72,12 +72,10 @@ class WebConnection:
     @property
     def has_whole_request(self) -> bool:
         """Whether all of the current request has arrived."""
-        return self._client_state in {h11.DONE, h11.MUST_CLOSE}
-
-    @property
-    def _client_state(self) -> object:
         protocol = self._server and self._server.protocol.protocol
-        return protocol.connection.their_state if isinstance(protocol, H11Protocol) else None
+        if not isinstance(protocol, H11Protocol):
+            return False
+        return protocol.connection.their_state in {h11.DONE, h11.MUST_CLOSE}
 
     async def serve(
         self, app: ASGIApp, config: hypercorn.Config, tls: ssl.SSLContext | None, emit: Emit
@@ -114,7 +112,7 @@ class WebConnection:
         if scope["type"] != "http" or scope["http_version"] == "2":
             self.abort()
             return
-        exchange = _Exchange(self, receive, send)
+        exchange = _Exchange(self, scope, receive, send)
         scope[CONNECTION] = self
         try:
             answer = partial(app, scope, exchange.receive, exchange.send)
@@ -126,14 +124,20 @@ class WebConnection:
         self._has_unread_body = not exchange.has_whole_body
         if not exchange.has_ended:
             self.abort()  # a truncated response must not look complete
-        elif self._client_state is h11.SEND_BODY:
+        elif exchange.is_last:
             await self._stream.aclose()  # Hypercorn would read the rest, however long it is
 
 
 class _Exchange:
     """The ASGI channels of one request, with a limit on the time that the client may take for its body."""
 
-    def __init__(self, connection: WebConnection, receive: Receive, send: Send) -> None:
+    def __init__(
+        self, connection: WebConnection, scope: Scope, receive: Receive, send: Send
+    ) -> None:
+        headers = dict(scope["headers"])
+        self._has_body = (
+            b"transfer-encoding" in headers or int(headers.get(b"content-length", 0)) > 0
+        )
         self._connection = connection
         self._receive = receive
         self._send = send
@@ -142,6 +146,9 @@ class _Exchange:
         self._received_bytes = 0
         self.has_whole_body = False
         self.has_ended = False
+        self.is_last = (
+            False  # of its connection, because the response began before the body was read
+        )
 
     async def receive(self) -> Message:
         settings = self._connection.settings
@@ -164,6 +171,10 @@ class _Exchange:
         raise ClientDisconnect
 
     async def send(self, message: Message) -> None:
+        if message["type"] == "http.response.start" and self._has_body and not self.has_whole_body:
+            self.is_last = True
+            headers = [*message.get("headers", ()), (b"connection", b"close")]
+            message = {**message, "headers": headers}
         try:
             await self._pass_on(message)
         except* ClientDisconnectedError:
@@ -171,8 +182,8 @@ class _Exchange:
         await trio.lowlevel.checkpoint_if_cancelled()
 
     async def _pass_on(self, message: Message) -> None:
-        is_last = message["type"] == "http.response.body" and not message.get("more_body")
-        if not is_last:
+        is_end = message["type"] == "http.response.body" and not message.get("more_body")
+        if not is_end:
             await self._send(message)
             return
         # Hypercorn ends a response by queueing a message behind the body, and blocks if that queue is full.

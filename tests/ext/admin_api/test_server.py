@@ -177,11 +177,20 @@ async def test_a_client_that_leaves_within_its_body_is_no_bug(path):
 
 async def test_a_connection_serves_requests_that_are_sent_at_once():
     async with serving() as world:
-        sent = b"".join(
-            head(path, "Content-Length: 2", close=False) + b"hi"
-            for path in ("/echo", "/nothing", "/client", "/echo")
-        )
-        assert (await ask(world, sent + head("/echo"))).count(b"HTTP/1.1 ") == 5
+        echo = head("/echo", "Content-Length: 2", close=False) + b"hi"
+        refused = head("/nothing", "Content-Length: 0", close=False)
+        answers = await ask(world, echo + refused + echo + head("/client"))
+        assert answers.count(b"HTTP/1.1 ") == 4
+    assert not world.events
+
+
+@pytest.mark.parametrize("framing", ["Content-Length: 5", "Transfer-Encoding: chunked"])
+async def test_an_answer_before_the_end_of_the_body_says_that_it_is_the_last(framing):
+    async with serving() as world:
+        stream = await world.connect(head("/nothing", framing, close=False))
+        assert b"connection: close" in await stream.receive_some()
+        await stream.send_all(b"0\r\n\r\n" + head("/echo"))
+        assert b"HTTP/1.1 " not in await read_to_end(stream)
     assert not world.events
 
 
