@@ -64,6 +64,8 @@ class StoreCopy:
 
     async def run(self) -> None:
         """Copies everything, and reports what fails. Raises RemoteError if a server cannot be reached."""
+        if self._run.accepts_source:
+            await self._buckets.end_earlier_restore(self.names)
         if not self._chosen:
             await self._copy_store()
             return

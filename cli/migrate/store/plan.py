@@ -40,8 +40,7 @@ def judge_store(
     for name in source.keys() & target.keys():
         if not is_copy_of(target[name], source[name]):
             continue
-        is_resumed = _provenance_of(target[name]).settings.get(_RESTORING) == _WITH_STORE
-        if is_resumed or not is_backup(source[name]):
+        if is_restored_with_store(target[name]) or not is_backup(source[name]):
             return True
     is_original = any(
         is_put_back(target.get(name), bucket) or is_restored(target.get(name), bucket)
@@ -69,6 +68,11 @@ def is_being_restored(bucket: BucketOutline) -> bool:
 def is_marked(bucket: BucketOutline) -> bool:
     """Returns whether a restore that has begun to copy a bucket has not ended."""
     return marks_restore(_provenance_of(bucket))
+
+
+def is_restored_with_store(bucket: BucketOutline) -> bool:
+    """Returns whether a bucket has the mark of an unfinished restore of its whole store."""
+    return _provenance_of(bucket).settings.get(_RESTORING) == _WITH_STORE
 
 
 def marks_restore(provenance: Provenance | None) -> bool:

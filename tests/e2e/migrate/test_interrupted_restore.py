@@ -19,6 +19,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 NAMES = "first", "second"
 QUOTA = 500
 AMONG_OBJECTS, AMONG_ACLS = b"PUT /first/", b"POST /_storectl/ListVersionAccess"
+AMONG_QUOTAS = b"POST /_storectl/SetBucketQuota"
 
 
 @pytest.fixture(scope="module")
@@ -150,13 +151,9 @@ def test_a_quota_that_is_set_during_a_restore_stays(backup, tmp_path):
 
 
 def test_a_bucket_from_an_earlier_restore_does_not_count_as_restored_again(backup, tmp_path):
-    def is_due(data):
-        return data.startswith(b"HEAD /second")
-
     with new_store(tmp_path) as new:
         copy_store(backup, new)
-        with paused_restore(backup, new, is_due, "--accept-source") as command:
-            command.kill()
+        kill_restore(backup, new, b"HEAD /second", "--accept-source")
         assert subjects(copy_store(backup, new, status=1)) == ["second"]
 
 
@@ -181,3 +178,32 @@ def test_the_restore_of_one_bucket_can_be_repeated_until_it_has_its_quota(backup
         assert subjects(report) == ["quotas"]
         copy_store(backup, new, "first")
         assert list_quotas(new) == [QUOTA]
+
+
+def kill_restore(backup, target, moment, *more):
+    with paused_restore(backup, target, lambda data: data.startswith(moment), *more) as command:
+        command.kill()
+
+
+@pytest.mark.parametrize(
+    ("killed", "repeated", "status"), [(NAMES, NAMES, 0), ((), (), 0), ((), ("first",), 1)]
+)
+def test_a_finished_bucket_is_not_opened_again(backup, tmp_path, killed, repeated, status):
+    with new_store(tmp_path) as new, closing(connect(new)) as s3:
+        kill_restore(backup, new, b"HEAD /second", *killed)
+        delete_policy(s3)
+        s3.put_object_acl(Bucket="first", Key="by-acl", ACL="private")
+        copy_store(backup, new, *repeated, status=status)
+        assert not is_public(new, "by-policy")
+        assert not is_public(new, "by-acl")
+
+
+@pytest.mark.parametrize("names", [(), NAMES])
+def test_a_restore_does_not_build_on_the_marks_of_one_that_it_replaces(backup, tmp_path, names):
+    with new_store(tmp_path) as new, closing(connect(new)) as s3:
+        kill_restore(backup, new, AMONG_QUOTAS, *names)
+        s3.delete_object(Bucket="second", Key="by-acl")
+        kill_restore(backup, new, b"HEAD /second", *names, "--accept-source")
+        assert subjects(copy_store(backup, new, *names, status=1)) == ["second"]
+        copy_store(backup, new, *names, "--accept-source")
+        assert s3.head_object(Bucket="second", Key="by-acl")
