@@ -4,15 +4,16 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
+import attrs
 import trio
 
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.cross_check import MAX_DISORDER
 from cli.migrate.identification import identify_source, save_provenance
 from cli.migrate.keys import list_copies, migrate_key
-from cli.migrate.report import Finding
+from cli.migrate.report import Finding, MigrationReport
 from cli.migrate.server import ServerSource
-from cli.migrate.settings import copy_settings, prepare_migration
+from cli.migrate.settings import copy_settings, prepare_bucket, prepare_migration
 from cli.migrate.source import SourceListing
 from cluster.base.supervision import run_together
 from ext.remotes.listing import KeyListing, ListedKey, ListedVersion
@@ -99,6 +100,21 @@ async def migrate_bucket(
             Finding(is_loss=True, reason=f"This bucket is incomplete. {error}", bucket=name)
         )
     run.report.counts.buckets += 1
+
+
+async def has_equal_versions(run: Migration, name: str) -> bool:
+    """Compares the listings of a bucket, and changes nothing. Raises RemoteError if a server cannot be reached."""
+
+    async def skip(_: BucketMigration) -> None:
+        pass
+
+    report = MigrationReport()
+    trial = attrs.evolve(
+        run, report=report, is_dry_run=True, is_quick=True, verifies=False, deletes=False
+    )
+    await migrate_bucket(trial, name, prepare_bucket, skip)
+    missing = report.counts.copied_versions + report.counts.copied_markers
+    return report.is_complete and not missing
 
 
 async def report_surplus_buckets(run: Migration, originals: Sequence[str]) -> None:

@@ -1,12 +1,10 @@
 """Makes the buckets of one store equal to those of another: the versions first, and then the settings."""
 
-from collections.abc import Iterable
-
 import attrs
 import trio
 from msgspec.structs import replace
 
-from cli.migrate.buckets import migrate_bucket
+from cli.migrate.buckets import has_equal_versions, migrate_bucket
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.provenance import Provenance
 from cli.migrate.report import Finding
@@ -28,7 +26,6 @@ from cli.migrate.store.plan import (
     is_partial,
     is_put_back,
     is_restored,
-    is_restored_with_store,
     list_own_settings,
     plan_provenance,
     plan_settings,
@@ -66,9 +63,9 @@ _REMOVED = (
     "bucket needs it, copy it from the backup with an S3 client."
 )
 _DONE_BEFORE = "The interrupted run has restored this bucket, so it stays as it is. --accept-source replaces it."
-_DONE_WITH_STORE = (
-    "An interrupted restore of the whole store has restored this bucket, so nothing was changed. Repeat that restore, "
-    "or replace the bucket with --accept-source."
+_CHANGED_SINCE = (
+    "An earlier run has restored this bucket, and its objects have changed since. It stays as it is. With "
+    "--accept-source, the backup replaces it, and what was written since is deleted."
 )
 _LOCKED = "Only the target has Object Lock, which cannot be turned off."
 _PAUSED = "Lifecycle rules are disabled in a backup. A restore enables them again."
@@ -134,8 +131,12 @@ class BucketCopier:
             run.report.add(Finding(is_loss=True, reason=_PARTIAL, bucket=name))
         elif copy is not None and copy.owner_id != original.owner_id:
             run.report.add(Finding(is_loss=True, reason=_OTHER_OWNER, bucket=name))
-        elif copy is not None and self.is_resumed(name) and is_restored(copy, original):
-            self._skip_finished(copy)
+        elif self.is_resumed(name) and is_restored(copy, original):
+            is_equal = await has_equal_versions(run, name)
+            reason = _DONE_BEFORE if is_equal else _CHANGED_SINCE
+            run.report.add(Finding(is_loss=not is_equal, reason=reason, bucket=name))
+            self.copied.add(name)
+            self._note_finished(name)
         elif copy is not None and self._keeps_settings(name):
             await self._restore_into(run, name)
         else:
@@ -143,25 +144,6 @@ class BucketCopier:
                 async with reporting(self._run, f"settings of {name}"):
                     await self._clear_the_way(name)
             await migrate_bucket(run, name, self._prepare_bucket, self._finish_bucket)
-
-    def _skip_finished(self, copy: api.BucketOutline) -> None:
-        name = copy.bucket
-        if self._is_alone and is_restored_with_store(copy):
-            self._run.report.add(Finding(is_loss=True, reason=_DONE_WITH_STORE, bucket=name))
-            return
-        self._run.report.add(Finding(is_loss=False, reason=_DONE_BEFORE, bucket=name))
-        self.copied.add(name)
-        self._note_finished(name)
-
-    async def end_earlier_restore(self, names: Iterable[str]) -> None:
-        """Unmarks the buckets that an interrupted restore has finished. Raises RemoteError.
-
-        A repetition of this run would otherwise skip them, even if this run had not come to them.
-        """
-        for name in self._target.buckets.keys() & self._source.buckets.keys() & set(names):
-            copy, original = self._target.buckets[name], self._source.buckets[name]
-            if is_marked(copy) and is_restored(copy, original):
-                await self._set_provenance(name, Provenance(original.created_ms))
 
     def _note_finished(self, name: str) -> None:
         self._unfinished.remove(name)

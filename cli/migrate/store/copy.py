@@ -16,6 +16,7 @@ from cli.migrate.store.plan import (
     is_backup,
     is_marked,
     is_restored,
+    is_restored_with_store,
     judge_store,
 )
 from cluster.admin.api import backup as api
@@ -36,6 +37,7 @@ _IN_USE = (
     "The target has objects in this bucket, so nothing was changed. With --accept-source, the backup replaces them, "
     "and what was written since is deleted."
 )
+_WITH_STORE = "Nothing was changed, because a restore of the whole store has not ended. Repeat that one first."
 _HAS_ENDED = (
     "An earlier restore of this bucket has ended, so it was neither compared nor changed. With --accept-source, the "
     "backup replaces it, and what was written since is deleted."
@@ -64,8 +66,6 @@ class StoreCopy:
 
     async def run(self) -> None:
         """Copies everything, and reports what fails. Raises RemoteError if a server cannot be reached."""
-        if self._run.accepts_source:
-            await self._buckets.end_earlier_restore(self.names)
         if not self._chosen:
             await self._copy_store()
             return
@@ -116,6 +116,8 @@ class StoreCopy:
             refusal = _NO_BACKUP
         elif original.owner_id not in self._target.description.owner_ids:
             refusal = _NO_ACCOUNT
+        elif copy is not None and is_restored_with_store(copy):
+            refusal = _WITH_STORE
         elif is_in_use and not self._run.accepts_source:
             refusal = _IN_USE
         else:

@@ -199,11 +199,18 @@ def test_a_finished_bucket_is_not_opened_again(backup, tmp_path, killed, repeate
 
 
 @pytest.mark.parametrize("names", [(), NAMES])
-def test_a_restore_does_not_build_on_the_marks_of_one_that_it_replaces(backup, tmp_path, names):
+def test_a_finished_bucket_that_has_lost_an_object_is_no_success(backup, tmp_path, names):
     with new_store(tmp_path) as new, closing(connect(new)) as s3:
         kill_restore(backup, new, AMONG_QUOTAS, *names)
         s3.delete_object(Bucket="second", Key="by-acl")
-        kill_restore(backup, new, b"HEAD /second", *names, "--accept-source")
         assert subjects(copy_store(backup, new, *names, status=1)) == ["second"]
         copy_store(backup, new, *names, "--accept-source")
         assert s3.head_object(Bucket="second", Key="by-acl")
+
+
+def test_a_restore_by_name_does_not_strand_one_of_the_whole_store(backup, tmp_path):
+    with new_store(tmp_path) as new:
+        kill_restore(backup, new, b"HEAD /second")
+        assert subjects(copy_store(backup, new, "first", "--accept-source", status=1)) == ["first"]
+        copy_store(backup, new)
+        assert list_quotas(new) == [QUOTA, QUOTA]
