@@ -64,8 +64,9 @@ _REMOVED = (
 )
 _DONE_BEFORE = "The interrupted run has restored this bucket, so it stays as it is. --accept-source replaces it."
 _CHANGED_SINCE = (
-    "An earlier run has restored this bucket, and its objects have changed since. It stays as it is. With "
-    "--accept-source, the backup replaces it, and what was written since is deleted."
+    "An earlier run has restored this bucket completely. By now its objects differ from the backup, or cannot be "
+    "listed, and it stays as it is. If that was intended, it needs no further run. With --accept-source, the backup "
+    "replaces its objects, its policy and its ACLs, and what was written since is deleted."
 )
 _LOCKED = "Only the target has Object Lock, which cannot be turned off."
 _PAUSED = "Lifecycle rules are disabled in a backup. A restore enables them again."
