@@ -49,9 +49,13 @@ def _decode_query[Q: AdminRequest[Any]](kind: type[Q], query: Sequence[tuple[str
                 raise AdminError(400, f"the request is invalid: `{name}` is given more than once")
             else:
                 fields[name] = value
-        return cast("Q", msgspec.convert(fields, kind, strict=False))
+        request = cast("Q", msgspec.convert(fields, kind, strict=False))
     except (msgspec.ValidationError, UnicodeError) as error:
         raise AdminError(400, f"the request is invalid: {error}") from error
+    for name in fields:
+        if getattr(request, name, "") is None:  # msgspec reads the word "null" as None
+            raise AdminError(400, f"the request is invalid: give `{name}` a value, or leave it out")
+    return request
 
 
 def _parse_number(text: str) -> int | float:

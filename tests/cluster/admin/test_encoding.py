@@ -1,0 +1,17 @@
+"""The fields of a GET come from its query."""
+
+import pytest
+
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.history import GetHistory
+from cluster.admin.encoding import decode_http_request
+
+
+@pytest.mark.parametrize("value", ["null", "NULL"])
+def test_the_word_null_does_not_lift_a_bound(value):
+    with pytest.raises(AdminError, match="give `until` a value, or leave it out"):
+        decode_http_request(GetHistory, [("until", value)], b"")
+
+
+def test_the_word_null_is_text_where_text_is_meant():
+    assert decode_http_request(GetHistory, [("prefix", "null")], b"") == GetHistory(prefix="null")
