@@ -3,6 +3,8 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
+import msgspec
+
 from cluster.admin.api.callers import StartSession
 from cluster.admin.api.ldap import AuthenticateLdapUser
 from cluster.admin.api.providers import SignInWithProvider
@@ -62,9 +64,19 @@ def _count_admin_call(event: AdminCall) -> None:
         _SIGN_INS.add(1, ("provider", result_of(event.status)))
     elif event.action == AuthenticateLdapUser.action():
         _SIGN_INS.add(1, ("ldap", result_of(event.status)))
-    elif event.action == StartSession.action() and not event.caller.name.startswith("ldap/"):
-        method = "key" if event.caller.name.startswith("key/") else "password"
+    elif event.action == StartSession.action() and (method := _method_of(event)) != "ldap":
         _SIGN_INS.add(1, (method, result_of(event.status)))
+
+
+def _method_of(sign_in: AdminCall) -> str:
+    """Only an accepted call has all of its request, and only a refused one names the kind that was claimed."""
+    if sign_in.status != 200:
+        kind = sign_in.caller.name.partition("/")[0]
+        return kind if kind in {"key", "ldap"} else "password"
+    form = msgspec.json.decode(sign_in.request, type=StartSession)
+    if form.is_ldap:
+        return "ldap"
+    return "key" if form.access_key else "password"
 
 
 def _count_expiry(event: ObjectsExpired) -> None:

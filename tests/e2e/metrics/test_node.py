@@ -1,6 +1,7 @@
 """Every metric of a single node changes when the thing that it counts happens, whichever process does the work."""
 
 import contextlib
+import copy
 import http.client
 import os
 import platform
@@ -13,7 +14,10 @@ import pytest
 from cli.chaos import faults
 from cli.client import call_node
 from cli.serve.supervisor import STORAGE_NAME, find_children
+from cluster.admin.api.base import AdminCaller
+from cluster.admin.api.callers import StartSession
 from cluster.admin.api.traffic import GetGrowth
+from cluster.admin.service import supervise_operation
 from cluster.base.meters import METERS
 from cluster.base.supervision import TaskFailed
 from ext.api import connect_consumers
@@ -225,6 +229,7 @@ def fill_buckets(node, metrics):
         becomes("bucket_delete_markers", 1, **bucket),
         becomes("bucket_multipart_uploads", 1, **bucket),
         becomes("bucket_stored_bytes", 30, **bucket),
+        becomes("bucket_counted_bytes", 30, **bucket),
         becomes("bucket_quota_bytes", MIB, **bucket),
         becomes("bucket_quota_objects", 50, **bucket),
     ):
@@ -398,3 +403,23 @@ def test_bugs_are_counted():
     publish(TaskFailed(task="a task", error=ValueError()))
     publish(Failure(request_id="1", error=ValueError()))
     assert bugs.series[()] == [before + 2]
+
+
+@pytest.mark.parametrize(
+    ("form", "counted"),
+    [
+        (StartSession(access_key="AK", secret_key="secret"), {"key"}),
+        (StartSession(user="key/alike", password="secret"), {"password"}),
+        (
+            StartSession(user="person", password="secret", is_ldap=True),
+            set(),
+        ),  # see AuthenticateLdapUser
+    ],
+)
+async def test_a_sign_in_counts_by_its_form_and_not_by_the_name_of_its_user(form, counted):
+    publish, meter = connect_consumers(lambda _: None, [setup_metrics()]), METERS["sign_ins_total"]
+    before = copy.deepcopy(meter.series)
+    with supervise_operation(form, AdminCaller("sign-in", "root"), publish):
+        pass
+    risen = {labels for labels, value in meter.series.items() if value != before.get(labels)}
+    assert risen == {(method, "succeeded") for method in counted}
