@@ -61,7 +61,7 @@ def test_the_guides(tmp_path):
         (tmp_path / "public" / name).parent.mkdir(exist_ok=True)
         (tmp_path / "public" / name).write_text(name)
     publish, *redirects, stop_website = blocks_of("websites", "sh")
-    _, enable, partition, read, disable = blocks_of("audit-log", "sh")
+    enable, partition, read, disable = blocks_of("audit-log", "sh")
     with running_cluster(tmp_path, workers=2, place_of=lambda _: ConfiguredPlace()) as cluster:
         first, second, third = cluster.nodes
 
