@@ -229,7 +229,6 @@ def fill_buckets(node, metrics):
         becomes("bucket_delete_markers", 1, **bucket),
         becomes("bucket_multipart_uploads", 1, **bucket),
         becomes("bucket_stored_bytes", 30, **bucket),
-        becomes("bucket_counted_bytes", 30, **bucket),
         becomes("bucket_quota_bytes", MIB, **bucket),
         becomes("bucket_quota_objects", 50, **bucket),
     ):
@@ -241,6 +240,9 @@ def fill_buckets(node, metrics):
         assert quota.returncode == 0, quota.stderr
     (today,) = call_node(node.state, GetGrowth("drafts"))
     assert (today.objects, today.bytes) == (1, 30)
+    # A smaller object would count with the size of its metadata.
+    with metrics.expecting(rises("bucket_counted_bytes", 5000, **bucket)):
+        ask(node, "PUT", "/drafts/d", bytes(5000))
     with metrics.expecting(
         rises("lifecycle_expired_versions_total", 1),
         rises("lifecycle_aborted_uploads_total", 1),
