@@ -3,6 +3,7 @@
 import json
 import math
 from collections.abc import Sequence
+from datetime import datetime
 from typing import Any, cast
 
 import msgspec
@@ -52,10 +53,21 @@ def _decode_query[Q: AdminRequest[Any]](kind: type[Q], query: Sequence[tuple[str
         request = cast("Q", msgspec.convert(fields, kind, strict=False))
     except (msgspec.ValidationError, UnicodeError) as error:
         raise AdminError(400, f"the request is invalid: {error}") from error
-    for name in fields:
-        if getattr(request, name, "") is None:  # msgspec reads the word "null" as None
-            raise AdminError(400, f"the request is invalid: give `{name}` a value, or leave it out")
+    for name, text in fields.items():
+        _refuse_guess(name, text, getattr(request, name, ""))
     return request
+
+
+def _refuse_guess(name: str, text: str, value: object) -> None:
+    """Besides numbers and booleans, msgspec's lax mode reads "null" as None, and "2027" as a time in 1970."""
+    if value is None:
+        raise AdminError(400, f"the request is invalid: give `{name}` a value, or leave it out")
+    if isinstance(value, datetime):
+        try:
+            msgspec.convert(text, datetime)
+        except msgspec.ValidationError as error:
+            advice = f"write `{name}` like 2027-01-31T12:00:00Z"
+            raise AdminError(400, f"the request is invalid: {advice}") from error
 
 
 def _parse_number(text: str) -> int | float:

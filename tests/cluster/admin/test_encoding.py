@@ -15,3 +15,14 @@ def test_the_word_null_does_not_lift_a_bound(value):
 
 def test_the_word_null_is_text_where_text_is_meant():
     assert decode_http_request(GetHistory, [("prefix", "null")], b"") == GetHistory(prefix="null")
+
+
+@pytest.mark.parametrize("value", ["2027", "20270131", "0.5", "1e3"])
+def test_a_number_is_not_taken_for_a_time(value):
+    with pytest.raises(AdminError, match="write `since` like 2027-01-31T12:00:00Z"):
+        decode_http_request(GetHistory, [("since", value)], b"")
+
+
+def test_a_time_keeps_its_zone():
+    request = decode_http_request(GetHistory, [("since", "2027-01-31T12:00:00+01:00")], b"")
+    assert request.since.isoformat() == "2027-01-31T12:00:00+01:00"
