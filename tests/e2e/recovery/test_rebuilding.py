@@ -58,7 +58,7 @@ def test_dead_drives_are_rebuilt_until_too_few_are_left(tmp_path):
             assert "gets its share" in replaced
             wait_until(node, lambda: node.status()["tolerates"]["drives"] == 1)
             wait_settled(node, 3)
-        assert not refusal_of(node)
+        wait_until(node, lambda: not refusal_of(node))  # it is published with the next measurement
         ledger.check_events()
         lose_directory(node.drive(4))
         ledger.check()
