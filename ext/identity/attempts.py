@@ -17,22 +17,27 @@ class SignInAttempts:
     """
 
     def __init__(self) -> None:
-        self._table = RateTable()
+        # In one table, a new name could take the slot of the new address with which it comes.
+        self._tables = {"address": RateTable(), "name": RateTable()}
         self._familiar: dict[int, None] = {}  # hashes of names with addresses, oldest first
         # By the same hashes, the attempts that have counted against the name. One may end after another has succeeded.
         self._counted: dict[int, int] = {}
 
     def begin(self, name: str, address: str, now: float) -> float:
         """Counts an attempt as a failure and returns 0, or returns the seconds until one is allowed."""
-        slots = self._slots(name, address)
-        times = self._table.times
+        limits = [(*self._find_slot("address", address_group(address)), ADDRESS_BURST)]
+        pair = _pair(name, address)
+        if pair not in self._familiar:
+            limits.append((*self._find_slot("name", name), NAME_BURST))
         # A slot holds the time at which all its failures are forgotten. A burst may run ahead of that.
-        wait = max(times[slot] - now - (burst - 1) * SECONDS_PER_ATTEMPT for slot, burst in slots)
+        wait = max(
+            table.times[slot] - now - (burst - 1) * SECONDS_PER_ATTEMPT
+            for table, slot, burst in limits
+        )
         if wait > 0:
             return wait
-        for slot, _ in slots:
-            times[slot] = max(times[slot], now) + SECONDS_PER_ATTEMPT
-        pair = _pair(name, address)
+        for table, slot, _ in limits:
+            table.times[slot] = max(table.times[slot], now) + SECONDS_PER_ATTEMPT
         if pair not in self._familiar:
             _put_last(self._counted, pair, self._counted.get(pair, 0) + 1)
         return 0.0
@@ -43,25 +48,24 @@ class SignInAttempts:
         pair = _pair(name, address)
         if self._counted.get(pair):
             self._counted[pair] -= 1
-            self._take_back(("name", name))
+            self._take_back("name", name)
 
     def refund_address(self, address: str) -> None:
         """Takes back an attempt from the limit of its address, and leaves it in that of its name."""
-        self._take_back(("address", address_group(address)))
+        self._take_back("address", address_group(address))
 
     def succeed(self, name: str, address: str) -> None:
         """Takes back an attempt, and exempts its address from the limit of the name."""
         self.refund(name, address)
         _put_last(self._familiar, _pair(name, address), None)
 
-    def _take_back(self, key: tuple[str, str]) -> None:
-        self._table.times[self._table.find_slot(hash(key))] -= SECONDS_PER_ATTEMPT
+    def _take_back(self, kind: str, value: str) -> None:
+        table, slot = self._find_slot(kind, value)
+        table.times[slot] -= SECONDS_PER_ATTEMPT
 
-    def _slots(self, name: str, address: str) -> list[tuple[int, int]]:
-        limits = [(("address", address_group(address)), ADDRESS_BURST)]
-        if _pair(name, address) not in self._familiar:
-            limits.append((("name", name), NAME_BURST))
-        return [(self._table.find_slot(hash(key)), burst) for key, burst in limits]
+    def _find_slot(self, kind: str, value: str) -> tuple[RateTable, int]:
+        table = self._tables[kind]
+        return table, table.find_slot(hash((kind, value)))
 
 
 def _pair(name: str, address: str) -> int:

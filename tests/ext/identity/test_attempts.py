@@ -1,6 +1,10 @@
 """The limits on failed attempts to sign in."""
 
+from itertools import count
+
+from cluster.base.listening import address_group
 from ext.identity.attempts import ADDRESS_BURST, NAME_BURST, SECONDS_PER_ATTEMPT, SignInAttempts
+from s3.http.rate_limits import RateTable
 
 
 def test_an_address_gets_a_burst_and_then_a_steady_rate():
@@ -40,3 +44,14 @@ def test_concurrent_attempts_with_the_right_secret_leave_no_failure_behind():
     for _ in range(ADDRESS_BURST):
         attempts.succeed("ann", "10.0.0.1")
     assert not any(attempts.begin("ann", f"10.1.{n}.1", 0) for n in range(NAME_BURST))
+
+
+def test_a_name_and_an_address_of_one_group_do_not_share_a_count():
+    def group_of(*key):
+        return RateTable().find_slot(hash(key))
+
+    wanted = group_of("address", address_group("10.0.0.1"))
+    name = next(name for name in map(str, count()) if group_of("name", name) == wanted)
+    attempts = SignInAttempts()
+    assert attempts.begin(name, "10.0.0.1", 100) == 0
+    assert not any(attempts.begin(name, f"10.1.{n}.1", 100) for n in range(NAME_BURST - 1))
