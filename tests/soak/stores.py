@@ -266,6 +266,9 @@ class Stores:
         self.remote.kill()
         time.sleep(accidents.OUTAGE_SECONDS)
         self.remote.start()
+        # Nobody has witnessed the crash, so expiry would lag by up to an hour, which is 120 of these days.
+        accepted = self.remote.storectl("node", "accept-clock")
+        assert accepted.returncode == 0, accepted.stderr
 
     def _fail_webhook(self, *_):
         accept, self.webhook.answer = self.webhook.answer, lambda _: 503
