@@ -4,9 +4,11 @@ import re
 
 import pytest
 
+from cli import exits
 from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage
 from cluster.admin.api.healing import GetRepairStatus
+from cluster.admin.api.scrub_verdict import GetScrubVerdict
 from cluster.admin.api.status import GetClusterStatus
 from cluster.engine.local.index_damage.former_indexes import find_former_indexes
 from tests.support.disks.index_pages import leaf_with_keys, settle_index
@@ -40,8 +42,11 @@ def test_six_drives_with_a_bad_leaf_each_serve_everything_and_heal(tmp_path):
         node.start()
         assert list_keys(node) == KEYS
         assert not find_unreadable(node)
-        run(node, "scrub", "start", "--wait")
+        scrub = node.storectl("scrub", "start", "--wait")
+        is_refilling = "a drive has lost metadata" in scrub.stdout + scrub.stderr
+        assert scrub.returncode == (exits.UNAVAILABLE if is_refilling else exits.OK), scrub.stderr
         run(node, "heal", "status", "--wait")
+        assert send_request(node.state, GetScrubVerdict()).outcome == "intact"
         drives = send_request(node.state, GetClusterStatus()).drives
         assert {(one.state, one.lost_ranges, one.disk_errors.checksum) for one in drives} == {
             ("active", 0, 1)
