@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from cli import exits
 from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage
 from cluster.admin.api.healing import GetRepairStatus
@@ -42,9 +41,7 @@ def test_six_drives_with_a_bad_leaf_each_serve_everything_and_heal(tmp_path):
         node.start()
         assert list_keys(node) == KEYS
         assert not find_unreadable(node)
-        scrub = node.storectl("scrub", "start", "--wait")
-        is_refilling = "a drive has lost metadata" in scrub.stdout + scrub.stderr
-        assert scrub.returncode == (exits.UNAVAILABLE if is_refilling else exits.OK), scrub.stderr
+        run(node, "scrub", "start", "--wait")
         run(node, "heal", "status", "--wait")
         assert send_request(node.state, GetScrubVerdict()).outcome == "intact"
         drives = send_request(node.state, GetClusterStatus()).drives
