@@ -8,10 +8,10 @@ import trio
 from cluster.admin.api.healing import LostKeys
 from cluster.base.errors import ClusterError, ConfigError, QuorumError
 from cluster.base.ids import RowKey
-from cluster.drives.drive import DriveStatus
+from cluster.drives.drive import ANSWERING, DriveStatus
 from cluster.engine.index.losses import LostRange
 from cluster.engine.rows.lost_rows import LostRows
-from cluster.healing.anti_entropy.lost_ranges import refill_page
+from cluster.healing.anti_entropy.lost_ranges import can_refill, refill_page
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM
@@ -38,6 +38,18 @@ def warn_of_lost_ranges(layout: Layout, drives: Sequence[DriveStatus]) -> Iterat
             f"drive {drive.drive.hex()[:8]} ({drive.path}) has lost the metadata of some keys to a damaged sector. "
             f"{effect}: see `storectl heal status`"
         )
+
+
+async def is_refilling(core: Core) -> bool:
+    """Returns whether a drive in service has a lost range that the other drives can supply now."""
+    placed = {ref.drive for ref in core.layout.all_drives()}
+    for status in await core.drive_statuses():
+        if status.drive not in placed or status.state not in ANSWERING:
+            continue
+        for start, stop in status.lost_ranges:
+            if await can_refill(core.registers, status.drive, start, stop):
+                return True
+    return False
 
 
 async def list_lost_keys(core: Core) -> list[LostKeys]:

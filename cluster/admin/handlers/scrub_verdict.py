@@ -9,6 +9,7 @@ from cluster.admin.api import scrub_verdict as api
 from cluster.admin.api.drives import DriveInfo
 from cluster.admin.api.healing import RepairReport
 from cluster.admin.handlers.healing import describe_repairs, drives_in_use
+from cluster.admin.lost_ranges import is_refilling
 from cluster.admin.redundancy import has_parity
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ClusterError, NotFoundError
@@ -108,6 +109,8 @@ async def _is_repairing(core: Core, nodes: Iterable[api.NodeRepairs], begun_ms: 
     begun_hybrid_ms = core.clock.tick().hlc - (core.runtime.wall_ms() - begun_ms)
     with trio.move_on_after(_SEARCH_SECONDS), suppress(ClusterError):
         drives_of = core.layout_drives.drives_of
+        if await is_refilling(core):
+            return True
         return await has_untried_repairs(copier, drives_of, failed, begun_hybrid_ms)
     return False
 

@@ -12,6 +12,8 @@ See Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (201
 
 from collections.abc import Collection, Mapping
 
+from msgspec.structs import replace
+
 from cluster.base.clock import BALLOT_ZERO, floor_at
 from cluster.base.errors import QuorumError, UnavailableError
 from cluster.base.ids import DriveId, PartitionId, RowKey
@@ -26,6 +28,8 @@ from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import RaiseFloor, Sync, SyncPage, SyncRow
 from cluster.register.messages import CHANGES, Done
 from cluster.register.partitions import key_space_of
+
+type _Sources = Mapping[PartitionId, Mapping[DriveId, Drive]]  # the other voters of each partition
 
 
 async def refill_page(
@@ -79,6 +83,23 @@ async def refill_page(
             await _take_copy(copier, holdings.drive, copy)
 
 
+async def can_refill(
+    registers: RegisterClient, drive: DriveId, start: RowKey, stop: RowKey
+) -> bool:
+    """Returns whether enough other drives can supply the start of a range that a drive has lost. Changes nothing."""
+    copier = Copier(registers, key_space_of(start), HealingSettings(rows=1))
+    partitions = {
+        partition: registers.members_of(partition) for partition in copier.partitions_of(drive)
+    }
+    sources = _list_sources(partitions, drive)
+    request = _make_sync(copier, start, stop, copier.epoch)
+    pages = await _ask_for_pages(copier, sources, _merge(sources).values(), request)
+    return all(
+        len(drives.keys() & pages) >= partitions[partition].electorate.read.needed
+        for partition, drives in sources.items()
+    )
+
+
 def _limit_to_covered(
     until: RowKey, pages: Mapping[DriveId, SyncPage], sources: Collection[DriveId], needed: int
 ) -> RowKey:
@@ -104,9 +125,7 @@ async def _take_copy(copier: Copier, target: DriveId, row: SyncRow) -> None:
         await copier.install(drive, message)
 
 
-def _list_sources(
-    partitions: Mapping[PartitionId, Members], drive: DriveId
-) -> dict[PartitionId, dict[DriveId, Drive]]:
+def _list_sources(partitions: Mapping[PartitionId, Members], drive: DriveId) -> _Sources:
     """Returns the voters of each partition, except for `drive`."""
     sources = {}
     for partition, members in partitions.items():
@@ -115,42 +134,51 @@ def _list_sources(
     return sources
 
 
+def _merge(sources: _Sources) -> dict[DriveId, Drive]:
+    return {source: drive for voters in sources.values() for source, drive in voters.items()}
+
+
 async def _read_pages(
-    copier: Copier,
-    sources: Mapping[PartitionId, Mapping[DriveId, Drive]],
-    lost: LostRange,
-    epoch: int,
-    *,
-    gives_up: bool,
+    copier: Copier, sources: _Sources, lost: LostRange, epoch: int, *, gives_up: bool
 ) -> dict[DriveId, SyncPage]:
     """Raises the floor of each source above the lost ballots, and then reads its first page of the lost range.
 
-    `sources` has the other voters of each partition. A drive that fails in either step is left out of the result.
+    A drive that fails in either step is left out of the result.
     """
-    drives = {source: drive for voters in sources.values() for source, drive in voters.items()}
+    drives = _merge(sources).values()
     floor = RaiseFloor(floor=floor_at(lost.ceiling_ms), epoch=epoch)
-    replies = await copier.ask_each([(drive, floor) for drive in drives.values()])
+    replies = await copier.ask_each([(drive, floor) for drive in drives])
     fenced = [
-        source for source, reply in zip(drives, replies, strict=True) if isinstance(reply, Done)
+        drive for drive, reply in zip(drives, replies, strict=True) if isinstance(reply, Done)
     ]
+    request = _make_sync(copier, lost.start, lost.stop, epoch)
+    is_survey = gives_up and copier.key_space is KeySpace.OBJECTS
+    return await _ask_for_pages(copier, sources, fenced, replace(request, is_survey=is_survey))
 
-    def make_request(source: DriveId) -> Sync:
-        return Sync(
-            start=lost.start,
-            stop=lost.stop,
-            limit=copier.settings.rows,
-            max_bytes=copier.settings.page_bytes,
-            epoch=epoch,
-            key_space=copier.key_space,
-            is_survey=gives_up and copier.key_space is KeySpace.OBJECTS,
-            partitions=tuple(
-                partition for partition, voters in sources.items() if source in voters
-            ),
-        )
 
-    replies = await copier.ask_each([(drives[source], make_request(source)) for source in fenced])
+def _make_sync(copier: Copier, start: RowKey, stop: RowKey, epoch: int) -> Sync:
+    return Sync(
+        start=start,
+        stop=stop,
+        limit=copier.settings.rows,
+        max_bytes=copier.settings.page_bytes,
+        epoch=epoch,
+        key_space=copier.key_space,
+    )
+
+
+async def _ask_for_pages(
+    copier: Copier, sources: _Sources, drives: Collection[Drive], request: Sync
+) -> dict[DriveId, SyncPage]:
+    """Sends `request` to each drive, for the partitions of which it is a source. Leaves out those that fail."""
+
+    def narrow(source: DriveId) -> Sync:
+        shared = tuple(partition for partition, voters in sources.items() if source in voters)
+        return replace(request, partitions=shared)
+
+    replies = await copier.ask_each([(drive, narrow(drive.drive_id)) for drive in drives])
     return {
-        source: reply
-        for source, reply in zip(fenced, replies, strict=True)
+        drive.drive_id: reply
+        for drive, reply in zip(drives, replies, strict=True)
         if isinstance(reply, SyncPage)
     }

@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from cli import exits
 from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage
 from cluster.admin.api.healing import GetRepairStatus
@@ -93,6 +94,7 @@ def test_a_store_of_one_drive_names_what_it_has_lost_until_that_is_given_up(tmp_
         assert "requests for these keys fail" in str(node.status()["warnings"])
         assert "give-up-keys" in node.storectl("heal", "status").stdout
         assert node.storectl("heal", "status", "--wait").returncode == 1
+        run(node, "scrub", "start", "--wait", status=exits.FAILED)
 
         run(node, "heal", "give-up-keys", str(drive), "--yes")
         assert {status for status, _ in find_unreadable(node).values()} == {404}
@@ -137,6 +139,7 @@ def test_giving_up_takes_the_last_copy_when_a_rebuild_lacks_its_quorum(tmp_path)
         lose_directory(node.drive(2))
         node.start()
         assert find_unreadable(node)
+        run(node, "scrub", "start", "--wait", status=exits.UNAVAILABLE)
         give_up = "heal", "give-up-keys", str(node.drive(1)), "--yes"
         assert "--force" in node.storectl(*give_up).stderr  # the missing drive may have newer rows
         node.drive(2).mkdir(exist_ok=True)
