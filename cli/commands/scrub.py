@@ -16,13 +16,14 @@ from cli.commands.options import JSON, STATE, absolute_drive
 from cli.exits import fail
 from cli.output.console import WorkLeft, paragraph, show
 from cli.output.healing import print_background_state, print_scrub_window, print_scrubs
-from cli.output.scrub_verdict import JudgedScrub, print_verdict
+from cli.output.scrub_verdict import JudgedScrub, has_unverified_tiers, print_verdict
 from cluster.admin.api import healing as api
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.drives import GetDrive
 from cluster.admin.api.scrub_verdict import GetScrubVerdict, ScrubVerdict
 
 _UNDECIDED = frozenset({"scrubbing", "repairing"})
+_POLLS_WITHOUT_QUORUM = 10
 
 
 @click.group()
@@ -62,13 +63,14 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
     if not before:
         fail(f"{drive} holds no objects, so it has no data to verify", exits.CONFIG)
     call_node(state, api.StartScrub(drive))
-    wait_for_work(partial(_poll_scrubs, state, before), "the scrub has ended", quiet=as_json)
+    poll_scrubs = partial(_poll_scrubs, state, before, _QuorumWait())
+    wait_for_work(poll_scrubs, "the scrub has ended", quiet=as_json)
     tiers = call_node(state, api.GetScrubStatus()).tiers
     may_have_tiers = tiers is None or len(tiers) > 0  # None: unknown without a quorum
-    if may_have_tiers and not drive:
-        wait_for_work(
-            partial(_poll_tiers, state), "the scrub of the tiers has ended", quiet=as_json
-        )
+    covers_tiers = may_have_tiers and not drive
+    if covers_tiers:
+        poll_tiers = partial(_poll_tiers, state, _QuorumWait())
+        wait_for_work(poll_tiers, "the scrub of the tiers has ended", quiet=as_json)
     verdict = _wait_for_verdict(state, only or "", quiet=as_json)
     report = call_node(state, api.GetScrubStatus())
     judged = JudgedScrub(**asdict(report), verdict=verdict)
@@ -77,7 +79,7 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
         fail("data is lost", exits.FAILED)
     if verdict.outcome == "incomplete":
         fail("not all data could be verified", exits.UNAVAILABLE)
-    if not drive and any(tier.problem for tier in report.tiers or ()):
+    if covers_tiers and has_unverified_tiers(report):
         fail("not all tiers could be scrubbed", exits.UNAVAILABLE)
 
 
@@ -110,26 +112,47 @@ def scrub_window(*, hours: str | None, state: Path | None, as_json: bool) -> Non
     show(setting, lambda answer: print_scrub_window(answer.window), as_json=as_json)
 
 
-def _poll_scrubs(state: Path | None, before: Mapping[str, int | None]) -> WorkLeft | None:
+class _QuorumWait:
+    """Lets a wait outlast a short loss of the quorum, and ends the command if the loss goes on."""
+
+    def __init__(self) -> None:
+        self._polls = 0
+
+    def note_poll(self, *, is_blocked: bool) -> None:
+        self._polls = self._polls + 1 if is_blocked else 0
+        if self._polls >= _POLLS_WITHOUT_QUORUM:
+            fail(
+                "the scrub cannot end without a quorum: see `storectl cluster status`",
+                exits.UNAVAILABLE,
+            )
+
+
+def _poll_scrubs(
+    state: Path | None, before: Mapping[str, int | None], quorum: _QuorumWait
+) -> WorkLeft | None:
     """`before` has the start of each drive's previous pass. Drives that report no progress are left out."""
     report = call_node(state, api.GetScrubStatus())
-    left = [
-        1.0 if row.begun_ms == before[row.drive] else 1 - row.progress
+    unbegun = {row.drive for row in report.drives if row.begun_ms == before.get(row.drive)}
+    left = {
+        row.drive: 1.0 if row.drive in unbegun else 1 - row.progress
         for row in report.drives
         if row.drive in before and row.progress is not None
-    ]
+    }
     if not left:
         fail("none of the drives is in service: see `storectl drive list`", exits.UNAVAILABLE)
-    if not any(left):
+    shares = [share for share in left.values() if share]
+    if not shares:
         return None
     refuse_pause(report, exits.UNAVAILABLE)
-    description = f"drives that are being scrubbed: {sum(share != 0 for share in left)}"
-    return WorkLeft(description, math.ceil(1000 * sum(left)))
+    # A node needs the quorum to learn of the request, but not to go on with a scrub that it has begun.
+    quorum.note_poll(is_blocked=report.tiers is None and not unbegun.isdisjoint(left))
+    return WorkLeft(f"drives that are being scrubbed: {len(shares)}", math.ceil(1000 * sum(shares)))
 
 
-def _poll_tiers(state: Path | None) -> WorkLeft | None:
+def _poll_tiers(state: Path | None, quorum: _QuorumWait) -> WorkLeft | None:
     """A tier whose scrub cannot continue is not waited for."""
     report = call_node(state, api.GetScrubStatus())
+    quorum.note_poll(is_blocked=report.tiers is None)
     if report.tiers is None:
         return WorkLeft("waiting for a quorum")
     running = [tier for tier in report.tiers if tier.is_running and not tier.problem]
@@ -159,4 +182,4 @@ def _wait_for_verdict(state: Path | None, drive: str, *, quiet: bool) -> ScrubVe
 def _print_judged(report: JudgedScrub, drive: str = "") -> None:
     print_scrubs(report)
     if report.verdict is not None:
-        print_verdict(report.verdict, drive)
+        print_verdict(report.verdict, drive, lacks_tiers=has_unverified_tiers(report))

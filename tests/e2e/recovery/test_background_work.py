@@ -1,15 +1,19 @@
 """A node finds and repairs damage, reports what it cannot repair, and keeps the operator's settings across restarts."""
 
 import random
+import signal
+import subprocess
 
 import pytest
 
+from cli import exits
 from cli.client import send_request
 from cluster.admin.api.drives import ListDrives
-from cluster.admin.api.healing import GetRepairStatus
+from cluster.admin.api.healing import GetRepairStatus, GetScrubStatus
 from tests.support.e2e.client import Client
 from tests.support.e2e.commands import json_output
-from tests.support.e2e.node import running_node
+from tests.support.e2e.index_damage import ask
+from tests.support.e2e.node import UNFORKED, lose_directory, running_node
 from tests.support.e2e.shard_damage import damage
 from tests.support.waiting import block_until
 
@@ -131,3 +135,25 @@ def test_the_scrub_window_is_exported_applied_and_reported_if_it_is_too_short(
         assert "+ scrub_window" in node.storectl("apply", str(file)).stdout
         assert "nothing to change" in node.storectl("apply", str(file)).stdout
         assert json_output(node, "scrub", "window") == {"window": "Sat,Sun 01:00-05:00"}
+
+
+@pytest.mark.long
+def test_the_wait_for_a_scrub_ends_if_the_quorum_is_lost_meanwhile(tmp_path):
+    with running_node(tmp_path, drives=2) as node:
+        ask(node, "PUT")
+        assert ask(node, "PUT", "key", body=bytes(5 << 20))[0] == 200
+        json_output(node, "heal", "speed", "1")
+        command = [*UNFORKED, "scrub", "start", "--wait", "--state", str(node.state)]
+        scrub = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        try:
+            assert "being scrubbed" in scrub.stdout.readline()
+            scrub.send_signal(signal.SIGSTOP)
+            lose_directory(node.drive(2))
+            block_until(lambda: send_request(node.state, GetScrubStatus()).tiers is None)
+            scrub.send_signal(signal.SIGCONT)
+            _, errors = scrub.communicate(timeout=120)
+        finally:
+            scrub.kill()
+            scrub.wait()
+        assert scrub.returncode == exits.UNAVAILABLE
+        assert "without a quorum" in errors

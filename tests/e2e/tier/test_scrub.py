@@ -110,9 +110,9 @@ def test_an_outage_is_not_a_loss_and_losses_beyond_the_list_limit_are_counted(tm
             run(node, "tier", "run", bucket)
         add_remote(node, "wiped", link.endpoint, remote)
         link.cut()
-        assert "are not being checked" in output_of(
-            node, "scrub", "start", "--wait", status=exits.UNAVAILABLE
-        )
+        output = output_of(node, "scrub", "start", "--wait", status=exits.UNAVAILABLE)
+        assert "are not being checked" in output
+        assert "all data is intact" not in output
         assert lost_keys(node) == set()
 
         for key in list_keys(remote, "wiped"):
