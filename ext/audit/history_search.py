@@ -25,6 +25,9 @@ from ext.audit.history import BEGUN_FILE, list_files
 PAGE_RECORDS = 500
 _PAGE_BYTES = 2 << 20
 _BLOCK_BYTES = 64 << 10
+# A time with an offset can lie beyond these, and then has no form in UTC.
+_FIRST_TIME = datetime.min.replace(tzinfo=UTC)
+_LAST_TIME = datetime.max.replace(tzinfo=UTC)
 # A quote within a text is escaped, so no user's text can look like one of these.
 _SECOND = re.compile(rb'"time":"(.{19})')
 _LOSS = b'"kind":"lost"'
@@ -163,4 +166,5 @@ def _decode(lines: Iterable[bytes]) -> Iterator[HistoryRecord]:
 
 
 def _format_second(time: datetime) -> bytes:
-    return time.astimezone(UTC).isoformat()[:19].encode()
+    bounded = min(max(time, _FIRST_TIME), _LAST_TIME)
+    return bounded.astimezone(UTC).isoformat()[:19].encode()

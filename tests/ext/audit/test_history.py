@@ -46,6 +46,14 @@ async def test_a_bulk_deletion_stays_within_the_bound_and_pushes_out_no_other_pa
     assert since > START
 
 
+async def test_the_bounds_may_lie_beyond_the_years_of_utc(tmp_path):
+    write(tmp_path, [deletion(0)])
+    since = datetime.fromisoformat("0001-01-01T00:00:00+14:00")
+    until = datetime.fromisoformat("9999-12-31T23:59:59-14:00")
+    found, _ = await search(tmp_path, since=since, until=until)
+    assert found.records == [deletion(0)]
+
+
 async def test_the_pages_have_every_record_once_even_if_the_clock_went_back(tmp_path):
     numbers = [*range(1000, 1700), *range(300), *range(300)]
     written = [deletion(number, f"key{index}") for index, number in enumerate(numbers)]
