@@ -16,7 +16,7 @@ from cli.commands.options import JSON, STATE, absolute_drive
 from cli.exits import fail
 from cli.output.console import WorkLeft, paragraph, show
 from cli.output.healing import print_background_state, print_scrub_window, print_scrubs
-from cli.output.scrub_verdict import JudgedScrub, has_unverified_tiers, print_verdict
+from cli.output.scrub_verdict import JudgedScrub, print_verdict
 from cluster.admin.api import healing as api
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.drives import GetDrive
@@ -67,8 +67,7 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
     wait_for_work(poll_scrubs, "the scrub has ended", quiet=as_json)
     tiers = call_node(state, api.GetScrubStatus()).tiers
     may_have_tiers = tiers is None or len(tiers) > 0  # None: unknown without a quorum
-    covers_tiers = may_have_tiers and not drive
-    if covers_tiers:
+    if may_have_tiers and not drive:
         poll_tiers = partial(_poll_tiers, state, _QuorumWait())
         wait_for_work(poll_tiers, "the scrub of the tiers has ended", quiet=as_json)
     verdict = _wait_for_verdict(state, only or "", quiet=as_json)
@@ -79,8 +78,6 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
         fail("data is lost", exits.FAILED)
     if verdict.outcome == "incomplete":
         fail("not all data could be verified", exits.UNAVAILABLE)
-    if covers_tiers and has_unverified_tiers(report):
-        fail("not all tiers could be scrubbed", exits.UNAVAILABLE)
 
 
 @scrub.command("status")
@@ -182,4 +179,4 @@ def _wait_for_verdict(state: Path | None, drive: str, *, quiet: bool) -> ScrubVe
 def _print_judged(report: JudgedScrub, drive: str = "") -> None:
     print_scrubs(report)
     if report.verdict is not None:
-        print_verdict(report.verdict, drive, lacks_tiers=has_unverified_tiers(report))
+        print_verdict(report.verdict, drive)

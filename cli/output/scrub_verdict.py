@@ -21,12 +21,7 @@ class JudgedScrub(ScrubReport, frozen=True):
     verdict: ScrubVerdict | None = None
 
 
-def has_unverified_tiers(report: ScrubReport) -> bool:
-    """Returns whether the scrub of a tier cannot continue, or the state of the tiers is unknown."""
-    return report.tiers is None or any(tier.problem for tier in report.tiers)
-
-
-def print_verdict(verdict: ScrubVerdict, drive: str, *, lacks_tiers: bool) -> None:
+def print_verdict(verdict: ScrubVerdict, drive: str) -> None:
     """Prints what was verified, repaired and lost, and last the outcome. `drive` is empty if it covers all drives."""
     print()
     shards = "" if verdict.verified_shards is None else f"{verdict.verified_shards:,} shards, "
@@ -53,6 +48,4 @@ def print_verdict(verdict: ScrubVerdict, drive: str, *, lacks_tiers: bool) -> No
     outcome = _OUTCOMES[verdict.outcome]
     if drive and verdict.outcome == "intact":
         outcome = f"drive {drive} is intact; the others were not verified"
-    elif lacks_tiers and verdict.outcome == "intact":
-        outcome = "the drives are intact, but NOT ALL TIERS WERE VERIFIED"
     paragraph(f"verdict: {outcome}")

@@ -37,7 +37,7 @@ class ScrubVerdict(AdminResponse, frozen=True, kw_only=True):
 
 
 class GetScrubVerdict(AdminRequest[ScrubVerdict], frozen=True):
-    """Returns the verdict for all drives, or for the one with the id `drive`. Lost objects count on any drive."""
+    """Returns the verdict for all drives and tiers, or for the drive with this id. Lost objects count on any drive."""
 
     route = "GET /scrub/verdict"
     denied_with = frozenset({"admin:GetRepairStatus"})

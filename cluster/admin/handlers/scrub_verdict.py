@@ -8,10 +8,12 @@ import trio
 from cluster.admin.api import scrub_verdict as api
 from cluster.admin.api.drives import DriveInfo
 from cluster.admin.api.healing import RepairReport
+from cluster.admin.api.tiers import TierScrub
 from cluster.admin.handlers.healing import describe_repairs, drives_in_use
 from cluster.admin.lost_ranges import is_refilling
 from cluster.admin.redundancy import has_parity
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.admin.tier_reports import describe_tier_scrubs
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.base.ids import RowKey
 from cluster.healing.repair.lost_data import has_untried_repairs
@@ -36,6 +38,7 @@ async def _get_verdict(context: AdminContext, request: api.GetScrubVerdict) -> a
             raise NotFoundError("drive", request.drive)
     scrubs = [drive.scrub for drive in drives]
     begun_ms = min((scrub.begun_ms for scrub in scrubs if scrub.begun_ms), default=None)
+    tiers = [] if request.drive else await describe_tier_scrubs(core)
     earlier, _ = await _ask_repairs(context, core.runtime.wall_ms())
     is_repairing = await _is_repairing(core, earlier.values(), begun_ms or 0)
     report = await describe_repairs(context.node)
@@ -43,8 +46,12 @@ async def _get_verdict(context: AdminContext, request: api.GetScrubVerdict) -> a
     repaired = await _name_keys(core, (row for node in repairs.values() for row in node.rows))
     is_complete = not silent and all(node.is_complete for node in repairs.values())
     gaps = _list_gaps(drives, report)
+    if not request.drive:
+        gaps += _list_tier_gaps(tiers, report)
+    is_scrubbing_drives = any(scrub.progress is not None and scrub.progress < 1 for scrub in scrubs)
+    is_scrubbing_tiers = any(tier.is_running and not tier.problem for tier in tiers or ())
     outcome: api.ScrubOutcome = "incomplete" if gaps else "intact"
-    if any(scrub.progress is not None and scrub.progress < 1 for scrub in scrubs):
+    if is_scrubbing_drives or is_scrubbing_tiers:
         outcome = "scrubbing"
     elif is_repairing:
         outcome = "repairing"
@@ -80,6 +87,16 @@ def _list_gaps(drives: Sequence[DriveInfo], report: RepairReport) -> list[str]:
     if report.lost_keys:
         gaps.append("a drive has lost metadata, which `storectl heal status` lists")
     return gaps
+
+
+def _list_tier_gaps(tiers: Sequence[TierScrub] | None, report: RepairReport) -> list[str]:
+    if tiers is None or report.lost_copy_count is None:
+        return ["the result of the tiers is unknown without a quorum"]
+    return [
+        f"not all copies on tier {tier.tier} could be checked"
+        for tier in tiers
+        if tier.problem or tier.unchecked
+    ]
 
 
 async def _ask_repairs(

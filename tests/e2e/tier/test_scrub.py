@@ -92,6 +92,30 @@ def test_losses_are_shown_everywhere_until_they_are_repaired_or_deleted(tmp_path
         assert json.loads(run(node, "cluster", "status", "--json"))["tiers"][0]["warnings"] == []
 
 
+@pytest.mark.long
+@pytest.mark.e2e
+def test_a_copy_that_the_tier_refuses_is_neither_intact_nor_lost(tmp_path, remote):
+    with start_node(tmp_path) as node:
+        add_tier(node, "COLD", remote, "refusing")
+        ask(node, "PUT", "/data")
+        ask(node, "PUT", "/data/key", DATA)
+        move(node, "data", "COLD")
+        copy = send_request(node.state, InspectObject("data", "key")).version.copy
+        denial = {
+            "Effect": "Deny",
+            "Principal": "*",
+            "Action": "s3:GetObject",
+            "Resource": f"arn:aws:s3:::refusing/{copy}",
+        }
+        policy = json.dumps({"Version": "2012-10-17", "Statement": [denial]}).encode()
+        ask(remote, "PUT", "/refusing", policy, "policy")
+        output = run(node, "scrub", "start", "--wait", "--json", status=exits.UNAVAILABLE)
+        report, _ = json.JSONDecoder().raw_decode(output)
+        assert (report["tiers"][0]["unchecked"], report["verdict"]["outcome"]) == (1, "incomplete")
+        ask(remote, "DELETE", "/refusing", b"", "policy")
+        assert "all data is intact" in output_of(node, "scrub", "start", "--wait")
+
+
 @pytest.mark.e2e
 @pytest.mark.long
 def test_an_outage_is_not_a_loss_and_losses_beyond_the_list_limit_are_counted(tmp_path, remote):
