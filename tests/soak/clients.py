@@ -67,15 +67,11 @@ class SoakSharingClient(SoakClient, SharingClient):
     pass
 
 
-class EncryptingClient(SoakClient):
-    bucket = ENCRYPTED
-
-
 class SteadyClient(SoakClient):
-    """A client that keeps the number of its largest objects at the average of the other clients.
+    """A client that keeps the number of its largest objects at the average of a random choice.
 
-    About a dozen such objects make up nearly all of the second store. If their number were left to chance, that store's
-    size would wander by a third, which could hide a leak or look like one.
+    A few dozen such objects make up most of each store. If their number were left to chance, a store's size would
+    wander by up to a third, which could hide a leak or look like one.
     """
 
     def _draw_content(self):
@@ -83,6 +79,10 @@ class SteadyClient(SoakClient):
         contents = filter(None, map(self.records.certain_content, self.records.keys))
         is_lacking = sum(size == largest for _, size in contents) < self.slots * _SHARE_OF_LARGEST
         return self._writes, largest if is_lacking else self._rng.choice(smaller)
+
+
+class EncryptingClient(SteadyClient):
+    bucket = ENCRYPTED
 
 
 class TieringClient(SteadyClient):
@@ -94,8 +94,8 @@ class ReplicatingClient(SteadyClient):
 
 
 CLIENTS = (
-    SoakClient,
-    SoakClient,
+    SteadyClient,
+    SteadyClient,
     SoakSharingClient,
     SoakSharingClient,
     EncryptingClient,

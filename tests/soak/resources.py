@@ -28,7 +28,7 @@ _TOLERANCES = {
     "memory (MiB)": (0.03, 1),
     "descriptors": (0, 4),
     "threads": (0, 3),
-    "shards (MiB)": (0.15, 0),  # the clients choose the sizes of their objects at random
+    "shards (MiB)": (0.15, 0),  # deleted data and the shards of failed writes stay for a while
     "other files (MiB)": (0.05, 1),
     "their contents (MiB)": (0.05, 1),
 }
