@@ -147,9 +147,10 @@ def main(arguments):
     unknown = [name for name in options.cases if not find(name)]
     if unknown:
         parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(known)}")
+    commit = None if options.peer == "minio" else options.base or options.peer
     try:
-        # This must come first, because the network namespace reaches no package index.
-        base_packages = paired.install_pins(options.base) if options.base else None
+        if commit is not None:  # the network namespace, which follows, reaches no package index
+            paired.install_pins(commit)
     except paired.UnknownCommitError as error:
         parser.error(str(error))
     has_network_case = not options.cases or not WITH_NETWORK.isdisjoint(options.cases)
@@ -166,14 +167,12 @@ def main(arguments):
             return int(_compare_deployments(options, options.cases or list(known), scratch, pairs))
         if options.base is not None:
             usual = WITH_CPU_LIMITS if options.base.startswith(FORMER_DATA_PATH) else COMPARED
-            status = _compare(options.cases or usual, scratch, options.base, base_packages, pairs)
+            status = _compare(options.cases or usual, scratch, options.base, pairs)
             if options.base.startswith(FIRST_VERSION) and not options.cases:
                 status |= _run(WITH_OWN_FLOORS, scratch, quick=options.quick)
             return status
         chosen = options.cases or [name for name in CASES if name not in ONLY_BY_NAME]
         return _run(chosen, scratch, quick=options.quick)
-    except paired.UnknownCommitError as error:
-        parser.error(str(error))
     finally:
         shutil.rmtree(scratch)
 
@@ -224,12 +223,10 @@ def _compare_deployments(options, chosen, scratch, pairs):
     return has_failed
 
 
-def _compare(chosen, scratch, commit, base_packages, pairs):
+def _compare(chosen, scratch, commit, pairs):
     """Runs each case on both commits back to back, alternating which goes first."""
     source = scratch / "base"
     name = paired.check_out(commit, source)
-    if base_packages is not None:
-        shutil.copytree(base_packages, source, dirs_exist_ok=True)  # its server looks there first
     base, failed, found = _baselines(scratch, 1.0), [], []
     others = OtherWork()
     order = [("base", source), ("here", None)]

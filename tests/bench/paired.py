@@ -5,6 +5,7 @@ The cases and the load generator come from this checkout. A temporary copy of th
 
 import hashlib
 import re
+import shutil
 import statistics
 import subprocess
 import sys
@@ -27,12 +28,18 @@ class UnknownCommitError(Exception):
 
 
 def check_out(commit: str, directory: Path) -> str:
-    """Copies a commit to `directory`, and returns its short hash. Raises UnknownCommitError."""
+    """Copies a commit and the packages that it pins to `directory`, and returns its short hash.
+
+    Raises UnknownCommitError.
+    """
     name = _find_short_hash(commit)
     archive = _git("archive", "--format=tar", name)
     assert archive.returncode == 0, archive.stderr.decode()
     directory.mkdir(parents=True, exist_ok=True)
     subprocess.run(["tar", "--extract", "--directory", directory], input=archive.stdout, check=True)
+    packages = install_pins(name)
+    if packages is not None:
+        shutil.copytree(packages, directory, dirs_exist_ok=True)  # its server looks there first
     return name
 
 
