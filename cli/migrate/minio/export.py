@@ -12,6 +12,7 @@ from cluster.base.errors import ConfigError
 
 _DIRECTORY = "iam-assets/"
 _MAX_FILE_BYTES = 256 << 20
+_METHODS = {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}
 
 
 class _Exported(msgspec.Struct, frozen=True, rename="camel"):
@@ -79,7 +80,7 @@ def read_iam_export(path: Path) -> IamExport:
                 if member.file_size > _MAX_FILE_BYTES:
                     raise ConfigError(f"{path}: {member.filename} is too large")
                 if name in IamExport.__struct_fields__:
-                    files[name] = msgspec.json.decode(archive.read(member)) or {}
+                    files[name] = msgspec.json.decode(_read_member(archive, member)) or {}
         return msgspec.convert(files, IamExport)
     except (
         OSError,
@@ -92,3 +93,12 @@ def read_iam_export(path: Path) -> IamExport:
         raise ConfigError(
             f"{path} is not a file of `mc admin cluster iam export`: {error}"
         ) from error
+
+
+def _read_member(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> bytes:
+    if member.compress_type not in _METHODS:
+        raise zipfile.BadZipFile(f"{member.filename} has a compression other than Deflate")
+    try:
+        return archive.read(member)
+    except EOFError as error:  # it has no message
+        raise zipfile.BadZipFile(f"{member.filename} is cut off") from error

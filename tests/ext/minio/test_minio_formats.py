@@ -1,5 +1,6 @@
 """MinIO's encrypted messages, policies and exports. tests/interop compares the permissions with a real MinIO's."""
 
+import contextlib
 import json
 import zipfile
 from base64 import b64decode
@@ -286,6 +287,31 @@ def test_another_zip_file_is_refused(tmp_path):
     zipfile.ZipFile(tmp_path / "empty.zip", "w").close()
     with pytest.raises(ConfigError, match="not a file of `mc admin cluster iam export`"):
         read_iam_export(tmp_path / "empty.zip")
+
+
+@pytest.mark.parametrize(
+    "method", [zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA]
+)
+def test_an_export_with_any_damaged_byte_is_read_right_or_refused(tmp_path, method):
+    path = tmp_path / "iam.zip"
+    with zipfile.ZipFile(path, "w", method) as archive:
+        archive.writestr("iam-assets/policies.json", '{"name": {}}')
+    whole = path.read_bytes()
+    for at, byte in enumerate(whole):
+        path.write_bytes(whole[:at] + bytes([byte ^ 0x80]) + whole[at + 1 :])
+        with contextlib.suppress(ConfigError):
+            assert read_iam_export(path).policies == {"name": {}}
+
+
+def test_an_export_whose_member_ends_beyond_the_file_is_refused(tmp_path):
+    with zipfile.ZipFile(tmp_path / "iam.zip", "w") as archive:
+        archive.writestr("iam-assets/policies.json", "{}")
+        archive.writestr("other", "")
+        policies, other = archive.infolist()
+        policies.compress_size = policies.file_size = 1000
+        other.header_offset = 1 << 20  # so that zipfile sees no overlap
+    with pytest.raises(ConfigError, match=r"policies\.json is cut off"):
+        read_iam_export(tmp_path / "iam.zip")
 
 
 def test_ldap_users_get_their_own_form_of_a_policy_that_local_users_also_have():
