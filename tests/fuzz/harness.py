@@ -51,7 +51,7 @@ def run_with_repetitions(target: FuzzTarget, data: bytes, seed: int, slowdown: f
     quadratic work in C, as of a regular expression, which may stay within the budget.
     """
     spare = max(0, target.max_bytes - len(data) - 8) // Random(seed).choice((1, 1, 2))
-    short, long = (_repeat_slices(data, size, Random(seed)) for size in (spare // 4, spare))
+    short, long = (repeat_slices(data, size, Random(seed)) for size in (spare // 4, spare))
     run_within_budget(target, long, slowdown)
     for _ in range(3):
         seconds = _cpu_seconds(target, long)
@@ -68,7 +68,7 @@ def _cpu_seconds(target: FuzzTarget, data: bytes) -> float:
     return time.process_time() - began
 
 
-def _repeat_slices(data: bytes, spare: int, rng: Random) -> bytes:
+def repeat_slices(data: bytes, spare: int, rng: Random) -> bytes:
     """Adds about `spare` bytes at one or two positions. A byte that ends the match makes parsers backtrack."""
     delimiters = [found.start() for found in re.finditer(rb"\W", data)]
     positions = rng.choice((delimiters, [])) or range(len(data) + 1)
@@ -76,6 +76,9 @@ def _repeat_slices(data: bytes, spare: int, rng: Random) -> bytes:
     result = data
     for start in starts:
         piece = data[start : start + rng.choice((1, 1, 1, 2, 3, 4, rng.randint(5, 100)))] or b" "
-        run = piece * (spare // len(starts) // len(piece)) + rng.choice((b"", b"", b"\0", b'"'))
+        count = spare // len(starts) // len(piece)
+        # All sizes get the same parity, or quotes could make one of them valid, and end another at once.
+        count -= (count + rng.randrange(2)) % 2
+        run = piece * count + rng.choice((b"", b"", b"\0", b'"'))
         result = result[:start] + run + result[start:]
     return result

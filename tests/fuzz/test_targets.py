@@ -7,7 +7,7 @@ import pytest
 
 from s3.operations import S3_OPERATIONS
 from tests.fuzz.bodies import DOCUMENTS
-from tests.fuzz.harness import FuzzTarget, run_with_repetitions, run_within_budget
+from tests.fuzz.harness import FuzzTarget, repeat_slices, run_with_repetitions, run_within_budget
 from tests.fuzz.identities import verify_token
 from tests.fuzz.targets import TARGETS
 
@@ -24,6 +24,12 @@ def test_repetitions_cost_in_proportion_to_their_size(name):
     target, rng = TARGETS[name], Random(0)
     for number, seed in enumerate(rng.choices(list(target.seeds()), k=3)):
         run_with_repetitions(target, seed, number)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_repetitions_of_all_sizes_agree_on_whether_a_string_is_closed(seed):
+    inputs = (repeat_slices(b'","', size, Random(seed)) for size in range(400, 420))
+    assert len({data.count(b'"') % 2 for data in inputs}) == 1
 
 
 def test_a_signed_claim_that_is_not_unicode_is_refused():
