@@ -148,6 +148,10 @@ class ShardRows:
             batch.drop_bodies.add(row.body)
         self._commits.schedule()
 
+    def is_being_removed(self, data_id: DataId, position: int) -> bool:
+        """Returns whether the garbage collector may have removed the file of a shard that still has its row."""
+        return (data_id, position) in self._removing
+
     def queue_repair(self, header: ShardHeader | ShardRow, reason: str) -> None:
         """Queues a shard for repair in the open batch.
 

@@ -164,13 +164,15 @@ class ShardReads:
             return await self._threads.run(work, may_take_long=may_take_long)
         except (ShardMissingError, ShardCorruptError) as error:
             # Without a row, the shard was just collected or is still being written, so it needs no repair.
-            if not await self._rows.find(header.data_id, header.position):
+            # A removal is looked for first, because it may end while the row is read.
+            shard = header.data_id, header.position
+            if self._rows.is_being_removed(*shard) or not await self._rows.find(*shard):
                 raise ShardMissingError(str(error)) from error
             if isinstance(error, ShardCorruptError):
                 self._count_error(header, error)
                 self._rows.queue_repair(header, str(error))
             # A repair or a late write may have stored the shard since the attempt to open it.
-            elif await self.stat(header.data_id, header.position) is None:
+            elif await self.stat(*shard) is None:
                 self._rows.queue_repair(header, str(error))
             raise
         except OSError as error:

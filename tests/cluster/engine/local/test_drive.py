@@ -227,7 +227,10 @@ async def test_a_directory_is_not_reopened_while_an_old_commit_may_still_complet
         assert drive.state is DriveState.ACTIVE
 
 
-async def test_a_read_of_a_shard_that_is_being_collected_queues_no_repair(bench):
+@pytest.mark.parametrize("ends_during_read", [False, True])
+async def test_a_read_of_a_shard_that_is_being_collected_queues_no_repair(
+    bench, monkeypatch, ends_during_read
+):
     """The file is removed before the row."""
     first, second = at(bench, 1), at(bench, 2)
     shard = header(1, first)
@@ -245,9 +248,19 @@ async def test_a_read_of_a_shard_that_is_being_collected_queues_no_repair(bench)
         await ask(drive, learn(second))
         await trio.sleep(0.02)
         bench.tools.unlink = slow
+        find = drive._rows.find
+
+        async def find_before_the_end(*key):
+            row = await find(*key)
+            gate.set()
+            await until(lambda: not drive._rows._removing)
+            return row
+
         async with trio.open_nursery() as nursery:
             nursery.start_soon(drive.collect)
             await until(lambda: not files_of(bench))
+            if ends_during_read:
+                monkeypatch.setattr(drive._rows, "find", find_before_the_end)
             with pytest.raises(DriveError):
                 await drive.read_blocks(shard, 0, [len(block) for block in LARGE])
             await drive._commits.drain()
