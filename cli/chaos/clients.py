@@ -71,9 +71,8 @@ class ClientConnection:
         except OSError, http.client.HTTPException:
             self._connection.close()
             raise
-        if "transfer-encoding" in received:
-            # A slow copy or completion sends its status before the outcome is known, and its version id in a trailer.
-            raise http.client.HTTPException("the response began before the outcome was known")
+        if reply.has_late_error:
+            raise http.client.HTTPException("an error has followed the status")
         return reply
 
     def close(self) -> None:
@@ -88,26 +87,29 @@ class ClientStats:
     operations: Counter[str] = attrs.field(factory=Counter)
     errors: Counter[str] = attrs.field(factory=Counter)  # errors that persisted after all retries
     longest_seconds: float = 0.0  # of one operation, including retries
-    failed_first: int = 0  # operations whose first attempt has failed
+    first_errors: Counter[str] = attrs.field(factory=Counter)  # errors of first attempts
 
     def reset(self) -> None:
         """Resets the counters."""
         self.operations = Counter()
         self.errors = Counter()
         self.longest_seconds = 0.0
-        self.failed_first = 0
+        self.first_errors = Counter()
 
     def copy(self) -> ClientStats:
         """Returns a snapshot of the counters."""
         return ClientStats(
-            self.operations.copy(), self.errors.copy(), self.longest_seconds, self.failed_first
+            self.operations.copy(),
+            self.errors.copy(),
+            self.longest_seconds,
+            self.first_errors.copy(),
         )
 
-    def add(self, kind: str, seconds: float, error: str, tries: int = 1) -> None:
-        """Records an operation."""
+    def add(self, kind: str, seconds: float, error: str, first_error: str = "") -> None:
+        """Records an operation, with the errors of its last and its first attempt."""
         self.operations[kind] += 1
-        if error or tries > 1:
-            self.failed_first += 1
+        if first_error or error:
+            self.first_errors[f"{kind}: {first_error or error}"] += 1
         self.longest_seconds = max(self.longest_seconds, seconds)
         if error:
             self.errors[f"{kind}: {error}"] += 1
@@ -238,7 +240,7 @@ class ChaosClient(threading.Thread):
         first_node = self._rng.randrange(len(self._nodes))
         pause = _FIRST_PAUSE
         reply = HttpReply()
-        error = ""
+        error = first_error = ""
         tries = 0
         for tries in range(1, _TRIES + 1):
             try:
@@ -250,10 +252,11 @@ class ChaosClient(threading.Thread):
             except (OSError, http.client.HTTPException) as problem:
                 reply = HttpReply()
                 error = type(problem).__name__
+            first_error = first_error or error
             if not error or 400 <= reply.status < 500:
                 break
             time.sleep(pause * (0.5 + self._rng.random()))
             pause = min(2 * pause, _LONGEST_PAUSE)
         for stats in self._all_stats:
-            stats.add(kind, time.monotonic() - begun, error, tries)
+            stats.add(kind, time.monotonic() - begun, error, first_error)
         return reply, tries

@@ -23,6 +23,16 @@ class HttpReply(NamedTuple):
     headers: Mapping[str, str] = MappingProxyType({})
 
     @property
+    def is_early(self) -> bool:
+        """Whether the status was sent before the outcome was known, as for a slow copy or completion."""
+        return "transfer-encoding" in self.headers
+
+    @property
+    def has_late_error(self) -> bool:
+        """Whether an error has followed an early status."""
+        return self.is_early and b"<Error>" in self.body
+
+    @property
     def is_server_error(self) -> bool:
         """Whether the status is 5xx, or there is none. The request may have taken effect, or may still do so."""
         return not 0 < self.status < 500

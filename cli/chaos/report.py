@@ -29,7 +29,7 @@ def describe(verdict: Verdict) -> dict[str, Any]:
                 else round(fault.whole_seconds, 1),
                 "operations": fault.stats.operations.total(),
                 "errors": fault.stats.errors.total(),
-                "failed_first_attempts": fault.stats.failed_first,
+                "failed_first_attempts": fault.stats.first_errors.total(),
                 "longest_stall_seconds": round(fault.stats.longest_seconds, 2),
             }
             for fault in verdict.faults
@@ -62,8 +62,10 @@ def show_verdict(verdict: Verdict) -> None:
         paragraph(f"  {count} × {what}")
     for fault in verdict.faults:
         if fault.is_planned:
-            failed = fault.stats.failed_first
+            failed = fault.stats.first_errors.total()
             paragraph(f"requests that failed at the first attempt in a {fault.what}: {failed}")
+            for what, count in fault.stats.first_errors.most_common():
+                paragraph(f"  {count} × {what}")
     outcomes = ", ".join(
         f"{times} {outcome}" for outcome, times in sorted(verdict.version_outcomes.items())
     )

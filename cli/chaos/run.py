@@ -38,7 +38,7 @@ class Fault:
     @property
     def is_good(self) -> bool:
         """Whether the store recovered and, for a planned fault, no client noticed it."""
-        return self.whole_seconds is not None and not (self.is_planned and self.stats.failed_first)
+        return self.whole_seconds is not None and not (self.is_planned and self.stats.first_errors)
 
 
 @attrs.define

@@ -102,9 +102,11 @@ class VersionClients:
         for endpoint in endpoints:
             try:
                 with closing(ClientConnection(endpoint, self._keys)) as connection:
-                    return connection.send(request)
+                    reply = connection.send(request)
             except ConnectionRefusedError:
                 continue  # nothing was sent
             except OSError, http.client.HTTPException:
                 break
+            # After an early status, the version id is in a trailer, which http.client discards.
+            return HttpReply() if reply.is_early else reply
         return HttpReply()

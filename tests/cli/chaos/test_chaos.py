@@ -10,6 +10,7 @@ from hypothesis import given, strategies as st
 
 from cli.chaos import faults, report
 from cli.chaos.clients import ClientStats
+from cli.chaos.messages import HttpReply
 from cli.chaos.records import Records, Wrong, body_of
 from cli.chaos.run import Fault, Verdict
 
@@ -86,13 +87,26 @@ def test_a_run_fails_if_the_store_never_recovers_fully():
     assert not Verdict(1, faults=[Fault("wipe drive", "", 1.0, None, ClientStats())]).is_good
 
 
-def test_a_retry_counts_as_a_failure_only_during_a_planned_fault():
+def test_a_retry_counts_as_a_failure_only_during_a_planned_fault(capsys):
     stats = ClientStats()
-    stats.add("get", 0.2, "", tries=2)
+    stats.add("get", 0.2, "", first_error="status 503")
     assert Verdict(1, faults=[Fault("kill node", "", 1.0, 1.0, stats.copy())]).is_good
-    assert not Verdict(
-        1, faults=[Fault("rolling restart", "", 1.0, 1.0, stats.copy(), True)]
-    ).is_good
+    planned = Verdict(1, faults=[Fault("rolling restart", "", 1.0, 1.0, stats.copy(), True)])
+    assert not planned.is_good
+    report.show_verdict(planned)
+    assert "1 × get: status 503" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("headers", "body", "has_failed"),
+    [
+        ({"transfer-encoding": "chunked"}, b"  <CopyObjectResult></CopyObjectResult>", False),
+        ({"transfer-encoding": "chunked"}, b"  <Error><Code>SlowDown</Code></Error>", True),
+        ({"content-length": "7"}, b"<Error>", False),  # the content of an object
+    ],
+)
+def test_a_slow_copy_has_failed_only_if_its_body_says_so(headers, body, has_failed):
+    assert HttpReply(200, body, headers).has_late_error == has_failed
 
 
 @pytest.mark.parametrize("command", [["drive", "wipe", "d1"], ["node", "kill"]])
