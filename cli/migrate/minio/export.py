@@ -12,6 +12,7 @@ from cluster.base.errors import ConfigError
 
 _DIRECTORY = "iam-assets/"
 _MAX_FILE_BYTES = 256 << 20
+_ENTRY_SIGNATURE = b"PK\x01\x02"
 _METHODS = {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}
 
 
@@ -79,6 +80,7 @@ def read_iam_export(path: Path) -> IamExport:
                 name = member.filename.removeprefix(_DIRECTORY).removesuffix(".json")
                 if member.file_size > _MAX_FILE_BYTES:
                     raise ConfigError(f"{path}: {member.filename} is too large")
+                _check_entry(archive, member)
                 if name in IamExport.__struct_fields__:
                     files[name] = msgspec.json.decode(_read_member(archive, member)) or {}
         return msgspec.convert(files, IamExport)
@@ -95,9 +97,16 @@ def read_iam_export(path: Path) -> IamExport:
         ) from error
 
 
-def _read_member(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> bytes:
+def _check_entry(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> None:
+    """Raises BadZipFile for damage that would hide a member. The central directory has no checksum."""
     if member.compress_type not in _METHODS:
         raise zipfile.BadZipFile(f"{member.filename} has a compression other than Deflate")
+    if member.comment or _ENTRY_SIGNATURE in member.extra:  # a wrong length swallows later entries
+        raise zipfile.BadZipFile(f"the entry of {member.filename} is too long")
+    archive.open(member).close()  # compares the name with that in the member's own header
+
+
+def _read_member(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> bytes:
     try:
         return archive.read(member)
     except EOFError as error:  # it has no message

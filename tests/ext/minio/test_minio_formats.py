@@ -296,11 +296,13 @@ def test_an_export_with_any_damaged_byte_is_read_right_or_refused(tmp_path, meth
     path = tmp_path / "iam.zip"
     with zipfile.ZipFile(path, "w", method) as archive:
         archive.writestr("iam-assets/policies.json", '{"name": {}}')
+        archive.writestr("iam-assets/groups.json", '{"team": {"status": "enabled"}}')
     whole = path.read_bytes()
     for at, byte in enumerate(whole):
         path.write_bytes(whole[:at] + bytes([byte ^ 0x80]) + whole[at + 1 :])
         with contextlib.suppress(ConfigError):
-            assert read_iam_export(path).policies == {"name": {}}
+            export = read_iam_export(path)
+            assert [*export.policies, *export.groups] == ["name", "team"]
 
 
 def test_an_export_whose_member_ends_beyond_the_file_is_refused(tmp_path):
