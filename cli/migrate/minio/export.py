@@ -14,6 +14,7 @@ _DIRECTORY = "iam-assets/"
 _MAX_FILE_BYTES = 256 << 20
 _ENTRY_SIGNATURE = b"PK\x01\x02"
 _METHODS = {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}
+_OPTIONAL_FILE = "stsgroup_mappings"  # only older versions of MinIO write it
 
 
 class _Exported(msgspec.Struct, frozen=True, rename="camel"):
@@ -83,6 +84,7 @@ def read_iam_export(path: Path) -> IamExport:
                 _check_entry(archive, member)
                 if name in IamExport.__struct_fields__:
                     files[name] = msgspec.json.decode(_read_member(archive, member)) or {}
+        _require_all(files)
         return msgspec.convert(files, IamExport)
     except (
         OSError,
@@ -93,8 +95,16 @@ def read_iam_export(path: Path) -> IamExport:
         msgspec.MsgspecError,
     ) as error:
         raise ConfigError(
-            f"{path} is not a file of `mc admin cluster iam export`: {error}"
+            f"{path} is not a whole file of `mc admin cluster iam export`: {error}. "
+            "Export it again, and do not repair or repack it"
         ) from error
+
+
+def _require_all(files: dict[str, Any]) -> None:
+    """Raises BadZipFile if a file is missing, which may have held a Deny. MinIO writes empty files too."""
+    for name in IamExport.__struct_fields__:
+        if name not in files and name != _OPTIONAL_FILE:
+            raise zipfile.BadZipFile(f"its top level lacks {_DIRECTORY}{name}.json")
 
 
 def _check_entry(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> None:
@@ -102,7 +112,7 @@ def _check_entry(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> None:
     if member.compress_type not in _METHODS:
         raise zipfile.BadZipFile(f"{member.filename} has a compression other than Deflate")
     if member.comment or _ENTRY_SIGNATURE in member.extra:  # a wrong length swallows later entries
-        raise zipfile.BadZipFile(f"the entry of {member.filename} is too long")
+        raise zipfile.BadZipFile(f"the entry of {member.filename} has a comment, or is damaged")
     archive.open(member).close()  # compares the name with that in the member's own header
 
 

@@ -283,26 +283,53 @@ def test_only_the_two_zero_times_mean_that_a_key_never_expires(day, expires):
     assert bool(minio_expiry_ms(datetime.fromisoformat(day))) == expires
 
 
-def test_another_zip_file_is_refused(tmp_path):
-    zipfile.ZipFile(tmp_path / "empty.zip", "w").close()
-    with pytest.raises(ConfigError, match="not a file of `mc admin cluster iam export`"):
-        read_iam_export(tmp_path / "empty.zip")
+# Every version of MinIO writes these, also when they are empty.
+MEMBERS = [
+    "policies",
+    "users",
+    "groups",
+    "svcaccts",
+    "user_mappings",
+    "group_mappings",
+    "stsuser_mappings",
+]
+
+
+def write_export(path, members, method=zipfile.ZIP_STORED, directory="iam-assets"):
+    with zipfile.ZipFile(path, "w", method) as archive:
+        for name, content in members.items():
+            archive.writestr(f"{directory}/{name}.json", content)
+    return path
+
+
+@pytest.mark.parametrize("missing", MEMBERS)
+def test_an_export_that_lacks_a_member_is_refused(tmp_path, missing):
+    path = write_export(tmp_path / "iam.zip", {name: "{}" for name in MEMBERS if name != missing})
+    with pytest.raises(ConfigError, match=rf"lacks iam-assets/{missing}\.json\. Export it again"):
+        read_iam_export(path)
+
+
+def test_an_export_in_another_directory_is_refused(tmp_path):
+    members = dict.fromkeys(MEMBERS, "{}")
+    path = write_export(tmp_path / "iam.zip", members, directory="unpacked/iam-assets")
+    with pytest.raises(ConfigError, match=r"top level lacks iam-assets/policies\.json"):
+        read_iam_export(path)
 
 
 @pytest.mark.parametrize(
     "method", [zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA]
 )
 def test_an_export_with_any_damaged_byte_is_read_right_or_refused(tmp_path, method):
-    path = tmp_path / "iam.zip"
-    with zipfile.ZipFile(path, "w", method) as archive:
-        archive.writestr("iam-assets/policies.json", '{"name": {}}')
-        archive.writestr("iam-assets/groups.json", '{"team": {"status": "enabled"}}')
+    members = dict.fromkeys(MEMBERS, "{}")
+    members["policies"] = '{"name": {}}'
+    members["stsgroup_mappings"] = '{"team": {"policy": "name"}}'  # only older versions write it
+    path = write_export(tmp_path / "iam.zip", members, method)
     whole = path.read_bytes()
     for at, byte in enumerate(whole):
         path.write_bytes(whole[:at] + bytes([byte ^ 0x80]) + whole[at + 1 :])
         with contextlib.suppress(ConfigError):
             export = read_iam_export(path)
-            assert [*export.policies, *export.groups] == ["name", "team"]
+            assert [*export.policies, *export.stsgroup_mappings] == ["name", "team"]
 
 
 def test_an_export_whose_member_ends_beyond_the_file_is_refused(tmp_path):
