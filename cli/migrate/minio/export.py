@@ -76,14 +76,15 @@ def read_iam_export(path: Path) -> IamExport:
     """Reads a file. Raises ConfigError."""
     files = {}
     try:
+        size = path.stat().st_size
         with zipfile.ZipFile(path) as archive:
             for member in archive.infolist():
                 name = member.filename.removeprefix(_DIRECTORY).removesuffix(".json")
                 if member.file_size > _MAX_FILE_BYTES:
                     raise ConfigError(f"{path}: {member.filename} is too large")
-                _check_entry(archive, member)
+                _check_entry(archive, member, size)
                 if name in IamExport.__struct_fields__:
-                    files[name] = msgspec.json.decode(_read_member(archive, member)) or {}
+                    files[name] = _read_member(archive, member) or {}
         _require_all(files)
         return msgspec.convert(files, IamExport)
     except (
@@ -107,8 +108,10 @@ def _require_all(files: dict[str, Any]) -> None:
             raise zipfile.BadZipFile(f"its top level lacks {_DIRECTORY}{name}.json")
 
 
-def _check_entry(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> None:
-    """Raises BadZipFile for damage that would hide a member. The central directory has no checksum."""
+def _check_entry(archive: zipfile.ZipFile, member: zipfile.ZipInfo, size: int) -> None:
+    """Raises BadZipFile for a damaged entry of the central directory, which has no checksum."""
+    if member.compress_size > size:  # zipfile would allocate that much
+        raise zipfile.BadZipFile(f"{member.filename} is cut off")
     if member.compress_type not in _METHODS:
         raise zipfile.BadZipFile(f"{member.filename} has a compression other than Deflate")
     if member.comment or _ENTRY_SIGNATURE in member.extra:  # a wrong length swallows later entries
@@ -116,8 +119,12 @@ def _check_entry(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> None:
     archive.open(member).close()  # compares the name with that in the member's own header
 
 
-def _read_member(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> bytes:
+def _read_member(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> object:
     try:
-        return archive.read(member)
+        with archive.open(member) as file:
+            content = file.read(member.file_size)  # without a size, it inflates up to 2 GiB
+        return msgspec.json.decode(content)
+    except msgspec.DecodeError as error:
+        raise zipfile.BadZipFile(f"{member.filename} is not JSON: {error}") from error
     except EOFError as error:  # it has no message
         raise zipfile.BadZipFile(f"{member.filename} is cut off") from error

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import tracemalloc
 import zipfile
 from base64 import b64decode
 from datetime import datetime
@@ -309,6 +310,12 @@ def test_an_export_that_lacks_a_member_is_refused(tmp_path, missing):
         read_iam_export(path)
 
 
+def test_an_export_with_an_empty_member_is_refused_by_its_name(tmp_path):
+    path = write_export(tmp_path / "iam.zip", dict.fromkeys(MEMBERS, "{}") | {"groups": ""})
+    with pytest.raises(ConfigError, match=r"groups\.json is not JSON"):
+        read_iam_export(path)
+
+
 def test_an_export_in_another_directory_is_refused(tmp_path):
     members = dict.fromkeys(MEMBERS, "{}")
     path = write_export(tmp_path / "iam.zip", members, directory="unpacked/iam-assets")
@@ -332,15 +339,31 @@ def test_an_export_with_any_damaged_byte_is_read_right_or_refused(tmp_path, meth
             assert [*export.policies, *export.stsgroup_mappings] == ["name", "team"]
 
 
-def test_an_export_whose_member_ends_beyond_the_file_is_refused(tmp_path):
-    with zipfile.ZipFile(tmp_path / "iam.zip", "w") as archive:
-        archive.writestr("iam-assets/policies.json", "{}")
+@pytest.mark.parametrize(
+    ("method", "spaces", "sizes", "reason"),
+    [
+        (zipfile.ZIP_STORED, 0, {"compress_size": 230, "file_size": 230}, "is cut off"),
+        (zipfile.ZIP_STORED, 0, {"compress_size": 1 << 27, "file_size": 1 << 27}, "is cut off"),
+        (zipfile.ZIP_DEFLATED, 8 << 20, {"file_size": 2}, "Bad CRC"),
+    ],
+)
+def test_an_export_with_wrong_sizes_is_refused_in_little_memory(
+    tmp_path, method, spaces, sizes, reason
+):
+    with zipfile.ZipFile(tmp_path / "iam.zip", "w", method) as archive:
+        archive.writestr("iam-assets/policies.json", "{}" + " " * spaces)
         archive.writestr("other", "")
         policies, other = archive.infolist()
-        policies.compress_size = policies.file_size = 1000
-        other.header_offset = 1 << 20  # so that zipfile sees no overlap
-    with pytest.raises(ConfigError, match=r"policies\.json is cut off"):
-        read_iam_export(tmp_path / "iam.zip")
+        for name, size in sizes.items():
+            setattr(policies, name, size)
+        other.header_offset = 1 << 30  # so that zipfile sees no overlap
+    tracemalloc.start()
+    try:
+        with pytest.raises(ConfigError, match=reason):
+            read_iam_export(tmp_path / "iam.zip")
+        assert tracemalloc.get_traced_memory()[1] < 1 << 20
+    finally:
+        tracemalloc.stop()
 
 
 def test_ldap_users_get_their_own_form_of_a_policy_that_local_users_also_have():
