@@ -50,7 +50,7 @@ def test_a_full_store_stays_readable_and_recovers(tmp_path, shape):
         for disk in store.disks:
             disk.free()
         store.wait_healthy()
-        # Requests go to the nodes in turn, and each learns of the space with its next heartbeats.
-        block_until(lambda: all(try_put(store, "first", MIB) == 200 for _ in store.nodes))
+        # Each process learns of the space by itself. Requests go to the nodes in turn, but to any of their workers.
+        block_until(lambda: all(try_put(store, "first", MIB) == 200 for _ in range(30)))
         store.bucket.put_all(hashed_keys(10, "later"), MIB)
         store.bucket.check_all()
