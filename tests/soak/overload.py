@@ -11,7 +11,8 @@ from tests.support.load.clients import KIB, MIB, OK, SLOW_DOWN, Clients, Request
 from tests.support.waiting import block_until
 
 _WRITERS, _READERS = 100, 8
-_SECONDS = 20
+# An index keeps the length that its largest burst gave it, so all phases have the same size, however fast they run.
+_UPLOADS = 700
 _SIZES = 8 * MIB, 4 * KIB, MIB, 64 * KIB
 
 
@@ -27,8 +28,10 @@ def overload(cluster, drive):
     batches = [_uploads(f"{prefix}/{number}", number) for number in range(_WRITERS)]
     writers = Clients(_endpoints(cluster, cluster.nodes), batches)
     with writers.running():
-        time.sleep(_SECONDS)
-        block_until(lambda: len(writers.replies) >= _WRITERS)
+        block_until(
+            lambda: len(writers.replies) >= _UPLOADS,
+            describe=lambda: f"the uploads are too slow: {_count(writers.replies)}",
+        )
         may_stop = send_request(victim.state, CheckNodeStop(name)).ok
         uploads = _count(writers.replies)
         if may_stop:
