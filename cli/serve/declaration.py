@@ -18,6 +18,7 @@ from cli.serve.launch import Planner
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
 from cluster.base.supervision import Emit, keep_all_running
+from cluster.node.waits import NodeWaits
 
 _FIRST_SECONDS = 20.0  # the longest that the first attempts delay the opening of the S3 port
 _FIRST_DELAY_SECONDS = 0.25
@@ -49,6 +50,7 @@ class DeclarationApplier:
     """Runs the steps of `plan` through the admin socket in the directory `state`. `name` is for the log.
 
     `note` is called with the name and the reason of each lasting refusal, or with "" after a success.
+    `find_refusal` says why the node serves nothing. No step is tried meanwhile, since it would be logged as an error.
     """
 
     _name: str
@@ -56,6 +58,7 @@ class DeclarationApplier:
     _state: Path
     _emit: Emit
     _note: Callable[[str, str], None]
+    _find_refusal: Callable[[], NodeWaits | None]
     _is_settled: trio.Event = attrs.field(init=False, factory=trio.Event)
     _is_due: trio.Event = attrs.field(init=False, factory=trio.Event)
     _scope: trio.CancelScope = attrs.field(init=False, factory=trio.CancelScope)
@@ -110,6 +113,8 @@ class DeclarationApplier:
         subject = ""
         try:
             steps = self._plan(self._state)
+            if steps and (waits := self._find_refusal()):
+                return 0, 503, str(waits)
             for step in steps:
                 subject = f"{step.subject}: "
                 step.run()

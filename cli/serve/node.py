@@ -397,7 +397,9 @@ class _Running:
             planners[file] = functools.partial(plan_file, Path(file))
         for name, plan in planners.items():
             node.declarations[name] = "pending"
-            applier = DeclarationApplier(name, plan, self._state, self._emit, node.note_declaration)
+            applier = DeclarationApplier(
+                name, plan, self._state, self._emit, node.note_declaration, node.find_refusal
+            )
             self._appliers.append(applier)
             nursery.start_soon(applier.run)
             await applier.wait_settled()
