@@ -11,8 +11,9 @@ import msgspec
 from cluster.base.errors import ConfigError
 
 _DIRECTORY = "iam-assets/"
-_MAX_FILE_BYTES = 256 << 20
+_MAX_MIB = 256  # of all files together
 _ENTRY_SIGNATURE = b"PK\x01\x02"
+_ENCRYPTED = 1  # a flag of an entry
 _METHODS = {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}
 _OPTIONAL_FILE = "stsgroup_mappings"  # only older versions of MinIO write it
 
@@ -72,21 +73,30 @@ class IamExport(msgspec.Struct, frozen=True):
     stsgroup_mappings: dict[str, ExportedMapping] = {}
 
 
+_FIELDS = {f"{_DIRECTORY}{field.name}.json": field for field in msgspec.structs.fields(IamExport)}
+
+
 def read_iam_export(path: Path) -> IamExport:
     """Reads a file. Raises ConfigError."""
-    files = {}
+    files: dict[str, Any] = {}
     try:
         size = path.stat().st_size
         with zipfile.ZipFile(path) as archive:
+            if sum(member.file_size for member in archive.infolist()) > _MAX_MIB << 20:
+                raise ConfigError(
+                    f"{path} unpacks to more than {_MAX_MIB} MiB. Check that it is the file of "
+                    "`mc admin cluster iam export`, and remove unused service accounts before the export"
+                )
             for member in archive.infolist():
-                name = member.filename.removeprefix(_DIRECTORY).removesuffix(".json")
-                if member.file_size > _MAX_FILE_BYTES:
-                    raise ConfigError(f"{path}: {member.filename} is too large")
                 _check_entry(archive, member, size)
-                if name in IamExport.__struct_fields__:
-                    files[name] = _read_member(archive, member) or {}
+                if field := _FIELDS.get(member.filename):
+                    if field.name in files:
+                        raise zipfile.BadZipFile(f"it has {member.filename} twice")
+                    files[field.name] = _read_member(archive, member, field.type) or {}
+                elif _DIRECTORY + member.filename in _FIELDS:
+                    raise zipfile.BadZipFile(f"{member.filename} is not in {_DIRECTORY}")
         _require_all(files)
-        return msgspec.convert(files, IamExport)
+        return IamExport(**files)
     except (
         OSError,
         RuntimeError,
@@ -116,14 +126,18 @@ def _check_entry(archive: zipfile.ZipFile, member: zipfile.ZipInfo, size: int) -
         raise zipfile.BadZipFile(f"{member.filename} has a compression other than Deflate")
     if member.comment or _ENTRY_SIGNATURE in member.extra:  # a wrong length swallows later entries
         raise zipfile.BadZipFile(f"the entry of {member.filename} has a comment, or is damaged")
+    if member.flag_bits & _ENCRYPTED:
+        raise zipfile.BadZipFile(f"{member.filename} is encrypted")
     archive.open(member).close()  # compares the name with that in the member's own header
 
 
-def _read_member(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> object:
+def _read_member(archive: zipfile.ZipFile, member: zipfile.ZipInfo, kind: Any) -> object:
     try:
         with archive.open(member) as file:
             content = file.read(member.file_size)  # without a size, it inflates up to 2 GiB
-        return msgspec.json.decode(content)
+        return msgspec.json.decode(content, type=kind | None)
+    except (msgspec.ValidationError, RecursionError) as error:
+        raise zipfile.BadZipFile(f"{member.filename} has another structure: {error}") from error
     except msgspec.DecodeError as error:
         raise zipfile.BadZipFile(f"{member.filename} is not JSON: {error}") from error
     except EOFError as error:  # it has no message

@@ -316,6 +316,35 @@ def test_an_export_with_an_empty_member_is_refused_by_its_name(tmp_path):
         read_iam_export(path)
 
 
+@pytest.mark.filterwarnings("ignore:Duplicate name")
+@pytest.mark.parametrize(
+    ("name", "reason"),
+    [("iam-assets/users.json", "users.json twice"), ("users.json", "is not in iam-assets/")],
+)
+def test_an_export_with_an_added_member_is_refused(tmp_path, name, reason):
+    path = write_export(tmp_path / "iam.zip", dict.fromkeys(MEMBERS, "{}"))
+    with zipfile.ZipFile(path, "a") as archive:
+        archive.writestr(name, "{}")
+    with pytest.raises(ConfigError, match=reason):
+        read_iam_export(path)
+
+
+def test_a_member_with_another_structure_is_refused_by_its_name(tmp_path):
+    path = write_export(tmp_path / "iam.zip", dict.fromkeys(MEMBERS, "{}") | {"groups": "[{}, "})
+    with pytest.raises(ConfigError, match=r"groups\.json has another structure"):
+        read_iam_export(path)
+
+
+def test_the_size_limit_applies_to_all_members_together(tmp_path):
+    with zipfile.ZipFile(tmp_path / "iam.zip", "w") as archive:
+        for name in MEMBERS:
+            archive.writestr(f"iam-assets/{name}.json", "{}")
+        for member in archive.infolist():
+            member.file_size = 100 << 20
+    with pytest.raises(ConfigError, match="more than 256 MiB"):
+        read_iam_export(tmp_path / "iam.zip")
+
+
 def test_an_export_in_another_directory_is_refused(tmp_path):
     members = dict.fromkeys(MEMBERS, "{}")
     path = write_export(tmp_path / "iam.zip", members, directory="unpacked/iam-assets")
