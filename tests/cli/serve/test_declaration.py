@@ -2,8 +2,8 @@
 
 import pytest
 
-from cli.serve.declaration import DeclarationApplied, DeclarationApplier, DeclarationRefused
 from cli.declared.steps import PlanStep
+from cli.serve.declaration import DeclarationApplied, DeclarationApplier, DeclarationRefused
 from cluster.admin.api.base import AdminError
 from cluster.node.waits import NodeWaits
 
