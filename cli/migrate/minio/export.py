@@ -78,23 +78,14 @@ _FIELDS = {f"{_DIRECTORY}{field.name}.json": field for field in msgspec.structs.
 
 def read_iam_export(path: Path) -> IamExport:
     """Reads a file. Raises ConfigError."""
-    files: dict[str, Any] = {}
     try:
-        size = path.stat().st_size
         with zipfile.ZipFile(path) as archive:
             if sum(member.file_size for member in archive.infolist()) > _MAX_MIB << 20:
                 raise ConfigError(
                     f"{path} unpacks to more than {_MAX_MIB} MiB. Check that it is the file of "
                     "`mc admin cluster iam export`, and remove unused service accounts before the export"
                 )
-            for member in archive.infolist():
-                _check_entry(archive, member, size)
-                if field := _FIELDS.get(member.filename):
-                    if field.name in files:
-                        raise zipfile.BadZipFile(f"it has {member.filename} twice")
-                    files[field.name] = _read_member(archive, member, field.type) or {}
-                elif _DIRECTORY + member.filename in _FIELDS:
-                    raise zipfile.BadZipFile(f"{member.filename} is not in {_DIRECTORY}")
+            files = _read_members(archive, path.stat().st_size)
         _require_all(files)
         return IamExport(**files)
     except (
@@ -109,6 +100,20 @@ def read_iam_export(path: Path) -> IamExport:
             f"{path} is not a whole file of `mc admin cluster iam export`: {error}. "
             "Export it again, and do not repair or repack it"
         ) from error
+
+
+def _read_members(archive: zipfile.ZipFile, size: int) -> dict[str, Any]:
+    """Returns the fields of IamExport that the archive has. Raises BadZipFile if it has one twice."""
+    files: dict[str, Any] = {}
+    for member in archive.infolist():
+        _check_entry(archive, member, size)
+        if field := _FIELDS.get(member.filename):
+            if field.name in files:
+                raise zipfile.BadZipFile(f"it has {member.filename} twice")
+            files[field.name] = _read_member(archive, member, field.type) or {}
+        elif _DIRECTORY + member.filename in _FIELDS:
+            raise zipfile.BadZipFile(f"{member.filename} is not in {_DIRECTORY}")
+    return files
 
 
 def _require_all(files: dict[str, Any]) -> None:
