@@ -1,6 +1,5 @@
 """A phase of overload: many clients upload as fast as they can, and a node is lost at the height of it."""
 
-import itertools
 import time
 from collections import Counter
 from types import SimpleNamespace
@@ -11,8 +10,9 @@ from tests.support.load.clients import KIB, MIB, OK, SLOW_DOWN, Clients, Request
 from tests.support.waiting import block_until
 
 _WRITERS, _READERS = 100, 8
-# An index keeps the length that its largest burst gave it, so all phases have the same size, however fast they run.
-_UPLOADS = 700
+# An index keeps the length that its largest burst gave it, so all phases store as much, however fast they run.
+_UPLOADS_EACH = 10
+_ANSWERS_BEFORE_KILL = 500
 _SIZES = 8 * MIB, 4 * KIB, MIB, 64 * KIB
 
 
@@ -29,7 +29,7 @@ def overload(cluster, drive):
     writers = Clients(_endpoints(cluster, cluster.nodes), batches)
     with writers.running():
         block_until(
-            lambda: len(writers.replies) >= _UPLOADS,
+            lambda: len(writers.replies) >= _ANSWERS_BEFORE_KILL,
             describe=lambda: f"the uploads are too slow: {_count(writers.replies)}",
         )
         may_stop = send_request(victim.state, CheckNodeStop(name)).ok
@@ -37,13 +37,21 @@ def overload(cluster, drive):
         if may_stop:
             victim.process.kill()
             victim.process.wait()
-    reads = _send_again(survivors, "GET", [x for x in writers.replies if x.outcome == OK])
+    requests = {request for batch in batches for request in batch}
+    stored = {reply.request for reply in writers.replies if reply.outcome == OK}
+    reads = _send_again(survivors, "GET", stored)
     if may_stop:
         victim.start()
-    deletions = _send_again(survivors, "DELETE", writers.replies)
-    print(f"           uploads {uploads}, node killed: {may_stop}, reads {reads}", flush=True)
+    assert cluster.wait_recovered() is not None, "the store stays unhealthy"
+    rest = _send_again(survivors, "PUT", requests - stored)
+    deletions = _send_again(survivors, "DELETE", requests)
+    print(
+        f"           uploads {uploads}, node killed: {may_stop}, reads {reads}, later uploads {rest}",
+        flush=True,
+    )
     assert uploads.keys() - {SLOW_DOWN} == {OK}, f"uploads have failed: {uploads}"
     assert reads.keys() == {OK}, f"objects are lost: {reads}"
+    assert rest.keys() <= {OK, SLOW_DOWN}, f"uploads have failed after the recovery: {rest}"
     assert deletions.keys() == {OK}, f"deletions have failed: {deletions}"
     return sum(x.request.size for x in writers.replies if x.outcome not in {OK, SLOW_DOWN})
 
@@ -59,12 +67,14 @@ def _endpoints(cluster, nodes):
 
 
 def _uploads(prefix, first):
-    for number in itertools.count(first):
-        yield Request("PUT", f"{prefix}/{number}", _SIZES[number % len(_SIZES)])
+    return [
+        Request("PUT", f"{prefix}/{number}", _SIZES[number % len(_SIZES)])
+        for number in range(first, first + _UPLOADS_EACH)
+    ]
 
 
-def _send_again(endpoints, method, replies):
-    requests = [Request(method, reply.request.key, reply.request.size) for reply in replies]
+def _send_again(endpoints, method, uploads):
+    requests = [Request(method, upload.key, upload.size) for upload in uploads]
     return _count(Clients(endpoints, [requests[n::_READERS] for n in range(_READERS)]).run_all())
 
 
