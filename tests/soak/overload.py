@@ -49,6 +49,7 @@ def overload(cluster, drive):
         f"           uploads {uploads}, node killed: {may_stop}, reads {reads}, later uploads {rest}",
         flush=True,
     )
+    assert sum(uploads.values()) < len(requests), "the load had ended before the kill"
     assert uploads.keys() - {SLOW_DOWN} == {OK}, f"uploads have failed: {uploads}"
     assert reads.keys() == {OK}, f"objects are lost: {reads}"
     assert rest.keys() <= {OK, SLOW_DOWN}, f"uploads have failed after the recovery: {rest}"
