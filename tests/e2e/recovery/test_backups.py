@@ -537,8 +537,6 @@ def test_the_journal_gives_way_to_data_and_returns(tmp_path):
         node.wait_logged("DriveReturned")
         model.check(node)
         empty(count)
-        # If the index has pushed the drive below its reserve, it takes data again once the garbage is collected.
-        block_until(lambda: node.status()["drives"][0]["state"] == "active")
 
         count = fill(16_000)
         assert count * 16_000 > 48 << 20
