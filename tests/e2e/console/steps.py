@@ -73,3 +73,16 @@ def lose_the_answer(route):
     """Lets a request take effect, and cuts its connection."""
     assert route.fetch().ok
     route.abort()
+
+
+def reload_despite_question(page):
+    """Reloads the console, which must make the browser ask first."""
+    questions = []
+
+    def agree(question):
+        questions.append(question.type)
+        question.accept()
+
+    page.once("dialog", agree)
+    page.reload()
+    assert questions == ["beforeunload"]

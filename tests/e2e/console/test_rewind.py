@@ -1,6 +1,7 @@
 """Rewinding a bucket or a directory in the browser."""
 
 import time
+from contextlib import contextmanager
 from datetime import UTC, datetime
 
 import pytest
@@ -13,9 +14,11 @@ from tests.e2e.console.steps import (
     contents,
     fill_bucket,
     fill_form,
+    reload_despite_question,
     sign_in_with_policy,
     submit,
 )
+from tests.support.console.driver import Console
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -35,6 +38,16 @@ def rewind_open_directory(console, to):
     console.press("More actions for this directory")
     console.page.get_by_role("menuitem", name="Rewind").click()
     fill_form(console.page, {"Time": to})
+
+
+@contextmanager
+def console_abroad(browser, node, locale):
+    """Yields a console whose browser is five and a half hours ahead of UTC."""
+    with browser.new_context(locale=locale, timezone_id="Asia/Kolkata") as context:
+        console = Console(context.new_page())
+        console.sign_in(node)
+        yield console
+        assert console.problems == []
 
 
 def listed(page, name):
@@ -114,5 +127,53 @@ def test_a_rewind_that_an_outage_has_stopped_says_how_to_go_on(console, page, no
     console.press("Rewind")
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("Choose Rewind again")
     submit(console, "Cancel")
-    advice = f"To continue, rewind to {to.replace('+00:00', 'Z')}."
+    local = datetime.fromisoformat(to).astimezone().isoformat(" ", "milliseconds")
+    advice = f"To continue, rewind to {local}."
     expect(page.get_by_role("dialog")).to_contain_text(advice)
+
+
+@pytest.mark.parametrize(
+    ("locale", "shown"),
+    [
+        ("en-US", "Feb 3, 2999, 9:30:00\u202fPM"),
+        ("en-GB", "3 Feb 2999, 21:30:00"),
+        ("de-DE", "03.02.2999, 21:30:00"),
+    ],
+)
+def test_times_are_read_and_answered_as_the_console_shows_them(browser, node, locale, shown):
+    bucket = f"zoned-{locale.lower()}"
+    fill_versioned(node, bucket, {})
+    with console_abroad(browser, node, locale) as console:
+        page = console.page
+        console.visit(f"/objects/{bucket}")
+        rewind_open_directory(console, "")
+        for label, typed in [
+            ("Time", shown),
+            ("Time", shown.replace(":00", "")),
+            ("Time", " 2999-2-3 21:30 "),
+            ("Time", "2999-02-03 8:00-08:00"),
+            ("Or pick a date", "2999-02-03T21:30"),
+        ]:
+            fill_form(page, {label: typed})
+            with page.expect_response("**/rewind/plan?*") as answer:
+                console.press("Show the plan")
+            assert "2999-02-03T16:00:00Z is in the future" in answer.value.text()
+            expect(page.get_by_role("alert")).to_contain_text(f"{shown} is in the future")
+
+
+def test_a_plan_names_all_changes_and_a_reload_says_where_it_has_stopped(console, page, node):
+    to = fill_versioned(node, "reloaded", {})
+    fill_bucket(node, "reloaded", {f"{number:02}": b"" for number in range(30)})
+    console.visit("/objects/reloaded")
+    rewind_open_directory(console, to)
+    submit(console, "Show the plan")
+    expect(listed(page, "Changes")).to_have_text([f"{number:02}: delete" for number in range(30)])
+    console.check("rewind-long-plan")
+    page.route("**/api/v1/bucket/rewind", lambda _: None)  # it is never answered
+    console.press("Rewind")
+    expect(page.get_by_text("Keep this dialog open")).to_be_visible()
+    reload_despite_question(page)
+    expect(page.locator(".toast.warning")).to_contain_text("reloaded/ has stopped halfway")
+    page.reload()
+    expect(page.locator(".shell h1")).to_be_visible()
+    expect(page.locator(".toast")).to_have_count(0)

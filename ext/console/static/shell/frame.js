@@ -2,9 +2,11 @@
 
 import { fill, h } from "../lib/dom.js";
 import { caller, may } from "../lib/session.js";
+import { takeUnfinished } from "../lib/unfinished.js";
 import { allowedRoutes } from "../pages/routes.js";
 import { button } from "../ui/button.js";
 import { icon } from "../ui/icons.js";
+import { toast } from "../ui/toast.js";
 import { forkNotice } from "./fork-notice.js";
 import { healthLight } from "./health-light.js";
 import { showPages } from "./pages.js";
@@ -42,6 +44,8 @@ export function openShell(app, { signal, onSignOut }) {
     ),
   );
   fill(app, h("div.shell", sidebar, main));
+  const notice = takeUnfinished();
+  if (notice) toast(notice, "warning", { isLasting: true });
   showPages(main, signal, (route) => {
     for (const link of links) {
       link.ariaCurrent = link.hash === `#${route?.under ?? route?.path}` ? "page" : null;

@@ -2,17 +2,18 @@
 
 import { api, ApiError, isOutage } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
-import { formatBytes, formatCount, formatTime, plural, sentence } from "../../lib/format.js";
+import { formatBytes, formatCount, formatExactTime, plural, sentence } from "../../lib/format.js";
+import { formatPreciseTime, parseTime, withLocalTimes } from "../../lib/times.js";
+import { beginUnfinished, endUnfinished } from "../../lib/unfinished.js";
 import { button } from "../../ui/button.js";
 import { formDialog, openDialog } from "../../ui/dialog.js";
 import { field } from "../../ui/form.js";
 import { banner, meter } from "../../ui/layout.js";
-import { keyText } from "./names.js";
+import { longList } from "../../ui/long-list.js";
+import { keyLabel, keyText } from "./names.js";
 
 const SECONDS = { s: 1, m: 60, h: 3600, d: 86400 };
-const DATE = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[+-]\d\d:\d\d)?)?$/;
-const MOST_CHANGES = 8;
-const MOST_PROBLEMS = 1000;
+const MOST_NAMED = 100_000; // changes, and problems
 
 /** Asks for a time, shows the plan, and carries it out. Resolves when the last dialog has closed. */
 export async function openRewind(bucket, prefix) {
@@ -43,8 +44,8 @@ class Tally {
     for (const entry of keys) {
       this.counts[entry.action]++;
       this.size += entry.size;
-      if (entry.action !== "none" && this.first.length < MOST_CHANGES) this.first.push(entry);
-      if (entry.problem && ++this.problems.count <= MOST_PROBLEMS) this.problems.first.push(entry);
+      if (entry.action !== "none" && this.first.length < MOST_NAMED) this.first.push(entry);
+      if (entry.problem && ++this.problems.count <= MOST_NAMED) this.problems.first.push(entry);
     }
   }
 
@@ -57,8 +58,9 @@ class Tally {
 function askForTime(scope, value) {
   const status = h("div.stack");
   async function action({ time }, signal) {
-    const read = (query) => api.get("/bucket/rewind/plan", { ...scope, ...query }, { signal });
-    const first = await read(parseTime(time.trim()));
+    const read = (query) =>
+      api.get("/bucket/rewind/plan", { ...scope, ...query }, { signal }).catch(throwWithLocalTimes);
+    const first = await read(queryForTime(time));
     const tally = new Tally();
     let { page } = first;
     tally.add(page);
@@ -69,49 +71,76 @@ function askForTime(scope, value) {
     }
     return { ...first, tally };
   }
-  const hint =
-    "An age such as 30m, 2h or 7d, or a date such as 2026-03-01 14:30 in your time zone.";
   return formDialog({
     title: "Rewind to an earlier time",
     subject: subjectOf(scope),
-    body: [field("Time", { name: "time", value, required: true, hint }), status],
+    body: [timeInputs(value), status],
     submit: "Show the plan",
     action,
     onFailure: () => fill(status),
   });
 }
 
-function parseTime(text) {
-  const [, count, unit] = /^(\d{1,9})([smhd])$/.exec(text) ?? [];
+function timeInputs(value) {
+  const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
+  const hint = `An age such as 30m, 2h or 7d, or a date such as 2026-03-01 14:30 in your time zone (${timeZone}).`;
+  const typed = field("Time", {
+    name: "time",
+    value,
+    required: true,
+    hint,
+    oninput: () => (picker.querySelector("input").value = ""),
+  });
+  const picker = field("Or pick a date", {
+    type: "datetime-local",
+    oninput: ({ target }) => (typed.querySelector("input").value = target.value.replace("T", " ")),
+  });
+  return [typed, picker];
+}
+
+function queryForTime(text) {
+  const [, count, unit] = /^(\d{1,9}) ?([smhd])$/.exec(text.trim()) ?? [];
   if (unit) return { ago_seconds: count * SECONDS[unit] };
-  const [, day, clock = "00:00", zone = ""] = DATE.exec(text) ?? [];
-  const time = Date.parse(`${day}T${clock}${zone}`);
-  // Browsers turn the 30th of February into a day of March.
-  if (!day || Number.isNaN(time) || !new Date(day).toISOString().startsWith(day)) {
+  const time = parseTime(text);
+  if (time === null) {
     throw new ApiError(400, "Enter an age such as 2h, or a date such as 2026-03-01 14:30.");
   }
   return { to_ms: Math.max(0, time) };
 }
 
+function throwWithLocalTimes(error) {
+  throw error instanceof ApiError
+    ? new ApiError(error.status, withLocalTimes(error.message))
+    : error;
+}
+
 // Resolves to the Tally of what was done, unless the user cancels.
 async function confirmPlan(scope, { tally, to_ms, undo_ms, planned, notes }) {
   const [subject, status, done] = [subjectOf(scope), h("div.stack"), new Tally()];
-  const when = h("p", "Back to ", h("strong", formatTime(to_ms)), ` (${isoText(to_ms)}).`);
-  const hint = h("p.hint", notes.join(" "));
+  const when = h(
+    "p",
+    "Back to ",
+    h("strong", formatExactTime(to_ms)),
+    ` (${formatPreciseTime(to_ms)}).`,
+  );
+  const hint = h("p.hint", withLocalTimes(notes.join(" ")));
   if (!tally.changes) {
     const body = [when, problemList(scope, tally.problems), hint];
     await showMessage({ title: "There is nothing to change", subject, body });
     return null;
   }
   let [after, hasBegun] = ["", false];
+  const wayOn = `To continue, rewind to ${formatPreciseTime(to_ms)}. To undo it, rewind to ${formatPreciseTime(undo_ms)}.`;
   async function action(_, signal) {
     hasBegun = true;
+    const place = keyLabel(`${scope.bucket}/${scope.prefix}`);
+    beginUnfinished(`The rewind of ${place} has stopped halfway. ${wayOn}`);
     while (after != null) {
       const text = `${done.describe("Restored", "deleted")} Keep this dialog open.`;
       fill(status, progress(done.seen / tally.seen, text));
       const request = { ...scope, to_ms, planned, after };
       const page = await api.post("/bucket/rewind", request, { signal }).catch((error) => {
-        if (!isOutage(error)) throw error;
+        if (!isOutage(error)) throwWithLocalTimes(error);
         const advice = "Nothing is lost. Choose Rewind again to continue.";
         throw new ApiError(error.status, `${sentence(error.message)} ${advice}`);
       });
@@ -119,16 +148,16 @@ async function confirmPlan(scope, { tally, to_ms, undo_ms, planned, notes }) {
       after = page.after;
     }
   }
-  const change = ({ key, action }) => h("li", nameOf(scope, key), h("span.muted", `: ${action}`));
+  const change = ({ key, action }) => [nameOf(scope, key), h("span.muted", `: ${action}`)];
   const isDone = await formDialog({
     title: "Rewind?",
     subject,
     body: [
       when,
       h("p", tally.describe("This restores", "deletes")),
-      keyList("Changes", tally.first.map(change), tally.changes),
+      keyList("Changes", tally.first, tally.changes, change),
       problemList(scope, tally.problems),
-      h("p", `All versions are kept. To undo this, rewind to ${isoText(undo_ms)}.`),
+      h("p", `All versions are kept. To undo this, rewind to ${formatPreciseTime(undo_ms)}.`),
       hint,
       status,
     ],
@@ -136,9 +165,9 @@ async function confirmPlan(scope, { tally, to_ms, undo_ms, planned, notes }) {
     action,
     onFailure: () => fill(status),
   });
+  endUnfinished();
   if (hasBegun && !isDone) {
-    const advice = `To continue, rewind to ${isoText(to_ms)}. To undo it, rewind to ${isoText(undo_ms)}.`;
-    await showMessage({ title: "The rewind has stopped halfway", subject, body: h("p", advice) });
+    await showMessage({ title: "The rewind has stopped halfway", subject, body: h("p", wayOn) });
   }
   return isDone && done;
 }
@@ -151,11 +180,11 @@ async function showResult(scope, done, { undo_ms }) {
     body: [
       h("p", done.describe("Restored", "deleted")),
       problemList(scope, done.problems),
-      h("p", `To undo this, rewind to ${isoText(undo_ms)}.`),
+      h("p", `To undo this, rewind to ${formatPreciseTime(undo_ms)}.`),
     ],
     offer: "Undo…",
   });
-  return wantsUndo && isoText(undo_ms);
+  return wantsUndo && formatPreciseTime(undo_ms);
 }
 
 // Resolves to whether the user has pressed the button with the label `offer`.
@@ -176,19 +205,19 @@ async function showMessage({ offer, ...frame }) {
 
 function problemList(scope, { count, first }) {
   if (!count) return null;
-  const line = ({ key, problem }) =>
-    h("li", nameOf(scope, key), h("span.muted", `: ${sentence(problem)}`));
-  const more = count > first.length ? " The command storectl bucket rewind names them all." : "";
+  const line = ({ key, problem }) => [
+    nameOf(scope, key),
+    h("span.muted", `: ${sentence(withLocalTimes(problem))}`),
+  ];
   return [
-    banner("warning", h("p", `${plural(count, "object")} cannot be returned to that time.${more}`)),
-    keyList("Problems", first.map(line), count),
+    banner("warning", h("p", `${plural(count, "object")} cannot be returned to that time.`)),
+    keyList("Problems", first, count, line),
   ];
 }
 
-function keyList(label, items, count) {
-  const more =
-    count > items.length && h("li.muted", `and ${formatCount(count - items.length)} more`);
-  return h("ul.entry-list", { "aria-label": label }, items, more);
+function keyList(label, first, count, line) {
+  const rest = `There are ${formatCount(count - first.length)} more. The command storectl bucket rewind --dry-run names them all.`;
+  return [longList(label, first, line), count > first.length && h("p.muted", rest)];
 }
 
 function progress(fraction, text) {
@@ -201,8 +230,4 @@ function subjectOf({ bucket, prefix }) {
 
 function nameOf({ prefix }, key) {
   return keyText(key.slice(prefix.length) || key);
-}
-
-function isoText(time) {
-  return new Date(time).toISOString();
 }
