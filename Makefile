@@ -101,6 +101,7 @@ lint: $(STAMP)
 	@$(BIN)/ruff check --quiet .
 	@$(BIN)/python -m tests.support.import_rule
 	@$(BIN)/python -m tests.support.readability_rule
+	@$(BIN)/python -m tests.support.presence_rule
 	@$(WITH_CLEANUP) | nice xargs -P $(WORKERS) -n 20 $(BIN)/flake8-async --enable ASYNC1,ASYNC2 --disable ASYNC100,ASYNC114,ASYNC119,ASYNC120,ASYNC124
 	@$(BIN)/lint-imports >.cache/lint-imports.txt 2>&1 || (cat .cache/lint-imports.txt; exit 1)
 

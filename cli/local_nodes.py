@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.base.memory_files import SHARED_MEMORY, create_memory_file
+from cluster.base.presence import list_matching
 
 _PROCESSES = Path("/proc")
 _PROCESS_NAME = b"storectl"
@@ -45,7 +46,7 @@ def list_running_nodes() -> list[RunningNode]:
     """Returns the nodes below STORECTL_SEARCH_ROOT, without touching their disks. Root also sees other users' nodes."""
     root = os.path.realpath(os.environ.get("STORECTL_SEARCH_ROOT") or "/")
     nodes: dict[tuple[Path, int, Path], RunningNode] = {}
-    for process in sorted(_PROCESSES.glob("[0-9]*"), key=lambda entry: int(entry.name)):
+    for process in sorted(list_matching(_PROCESSES, "[0-9]*"), key=lambda entry: int(entry.name)):
         with suppress(OSError):  # the process has ended, or is another user's
             node = _inspect(process)
             if node is not None and node.state.is_relative_to(root):

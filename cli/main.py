@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 import click
 
-from cli.exits import CONFIG, fail
+from cli.exits import CONFIG, FAILED, fail
 from cli.target import remote_options
 from cluster.base.version import __version__
 from storectl._private import describe_load_error
@@ -169,6 +169,15 @@ def _accept_both_verbs(group: click.Command) -> None:
 
 class _Sections(click.Group):
     """A group whose help lists its commands by task."""
+
+    def invoke(self, ctx: click.Context) -> object:
+        """Runs a command, and reports an error of the operating system without a traceback."""
+        try:
+            return super().invoke(ctx)
+        except BrokenPipeError:
+            raise  # click ends quietly
+        except OSError as error:
+            fail(str(error), FAILED)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """See click.Group."""

@@ -18,6 +18,7 @@ from cli.exits import exit_on_error, fail
 from cli.profiles import normalize_url
 from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
+from cluster.base.presence import is_dir, is_visible
 from cluster.state.config import expand_directories
 from cluster.state.input_files import (
     read_secret_file,
@@ -228,8 +229,8 @@ def _names_directories(source: str) -> bool:
     """Returns whether SOURCE means directories. Otherwise it is a URL, which may lack its scheme."""
     if "://" in source:
         return False
-    first_name = source.partition(",")[0]
-    return "/" in source or "{" in source or Path(first_name).is_dir()
+    first = Path(source.partition(",")[0])
+    return "/" in source or "{" in source or (is_visible(first) and is_dir(first))
 
 
 def _open_volume(patterns: str) -> Volume:

@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import exists
 from cluster.state.durable_files import write_private
 from cluster.state.input_files import read_text
 from cluster.state.secrets import describe_exposure
@@ -84,7 +85,7 @@ def read_profiles() -> dict[str, Endpoint]:
     if exposure := describe_exposure(path):
         raise ConfigError(exposure)
     try:
-        text = read_text(path) if path.exists() else "{}"
+        text = read_text(path) if exists(path) else "{}"
         return msgspec.json.decode(text, type=dict[str, Endpoint])
     except (OSError, RecursionError, msgspec.MsgspecError) as error:
         raise ConfigError(f"{path} cannot be read: {error}") from error

@@ -8,6 +8,7 @@ is None if it addresses a remote node.
 import os
 import shlex
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -20,6 +21,7 @@ from cli.exits import fail
 from cli.local_nodes import list_running_nodes
 from cli.output.text import escaped
 from cluster.base.errors import ConfigError
+from cluster.base.presence import exists, is_visible
 
 if TYPE_CHECKING:
     from cli.profiles import Endpoint
@@ -145,10 +147,10 @@ def find_state_within(directory: Path) -> Path:
     """Returns the state directory in the DIR of `node start DIR`, or else the directory itself."""
     from cluster.state.directory import DEFAULT_STATE, HIDDEN_HOME, NODE_FILE, SOCKET  # noqa: PLC0415 - remote commands need not wait
 
-    if any(os.access(directory / name, os.F_OK) for name in (NODE_FILE, SOCKET)):
+    if any(is_visible(directory / name) for name in (NODE_FILE, SOCKET)):
         return directory
     for inner in (directory / DEFAULT_STATE, directory / HIDDEN_HOME / DEFAULT_STATE):
-        if os.access(inner, os.F_OK):
+        if is_visible(inner):
             return inner
     return directory
 
@@ -214,11 +216,12 @@ def _has_default_profile() -> bool:
     from cli import profiles  # noqa: PLC0415 - commands with --state need not wait for it
 
     # A service user may have no home directory, or that of sudo's caller, so the file may be out of reach.
-    with exits.exit_on_error():
+    with exits.exit_on_error(), suppress(PermissionError):
         return (
-            os.access(profiles.profiles_path(), os.F_OK)
+            exists(profiles.profiles_path())
             and profiles.DEFAULT_PROFILE in profiles.read_profiles()
         )
+    return False
 
 
 def _has_remote_flag(context: click.Context) -> bool:

@@ -19,7 +19,7 @@ def find_server_directory() -> Path:
     """Returns the private directory of the wheel, or the root of a checkout."""
     package = Path(__file__).parent.resolve()
     installed = package / "_server"
-    return installed if installed.is_dir() else package.parent
+    return installed if installed.is_dir() else package.parent  # noqa: FS001 - the import fails next
 
 
 def read_version() -> str:

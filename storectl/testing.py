@@ -130,7 +130,7 @@ def _wait_until_it_serves(process: subprocess.Popen[bytes], directory: Path) -> 
     state = directory / "storectl-state"
     log = directory / "log"
     deadline = time.monotonic() + _START_SECONDS
-    while not (state / "endpoint.json").exists():
+    while not (state / "endpoint.json").exists():  # noqa: FS001 - it has a deadline
         if process.poll() is not None or time.monotonic() > deadline:
             raise StoreError(f"the store did not start:\n{log.read_text()}")
         time.sleep(0.005)

@@ -21,6 +21,7 @@ from cli.target import refuse_remote
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.faults import DriveFaultKind
 from cluster.admin.api.status import GetClusterStatus
+from cluster.base.presence import exists
 
 _OWN_STORE = click.option(
     "--i-may-lose-data",
@@ -114,7 +115,7 @@ def _find_store(state: Path | None, *, i_may_lose_data: bool) -> Path:
     """Returns the state directory. Exits unless faults may be injected into its store."""
     state = require_state(state, _ONLY_LOCAL)
     marks = (directory / faults.MARK for directory in state.absolute().parents)
-    if not i_may_lose_data and not any(mark.exists() for mark in marks):
+    if not i_may_lose_data and not any(exists(mark) for mark in marks):
         fail(
             f"the store of {state} was not made by `storectl chaos`: add --i-may-lose-data if you want to break it",
             exits.CONFIG,

@@ -9,6 +9,7 @@ import socket
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from itertools import chain
 from pathlib import Path
 
 from cli.client import send_request
@@ -20,6 +21,7 @@ from cluster.admin.api.faults import (
     InjectDriveFault,
     InjectPartition,
 )
+from cluster.base.presence import exists, list_matching
 from cluster.state.directory import ENDPOINT_FILE
 
 MARK = "made-by-storectl-chaos"  # marks a directory tree whose stores are disposable
@@ -36,7 +38,7 @@ def kill_drive(directory: Path) -> None:
 def return_drive(directory: Path) -> None:
     """Puts a killed drive back."""
     away = directory.with_name(directory.name + _AWAY)
-    if away.exists():
+    if exists(away):
         away.rename(directory)
 
 
@@ -51,7 +53,7 @@ def wipe_drive(directory: Path) -> None:
 def corrupt_drive(directory: Path, rng: random.Random) -> int:
     """Overwrites a few bytes of each shard file, keeping its size and timestamps. Returns the number of files."""
     damaged = 0
-    for path in sorted((directory / "shards").glob("*/*")):
+    for path in chain.from_iterable(map(list_matching, list_matching(directory / "shards"))):
         try:
             with path.open("r+b") as file:
                 stat = os.fstat(file.fileno())

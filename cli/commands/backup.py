@@ -23,6 +23,7 @@ from cluster.admin.api.iam import ListAccessKeys, ReplaceMasterKey, RotateAccess
 from cluster.admin.api.rotation import ExportMasterKeys
 from cluster.base.capacity import spare_memory_bytes
 from cluster.base.errors import ConfigError, SealedError
+from cluster.base.presence import exists
 from cluster.state.directory import StateDirectory
 from cluster.state.durable_files import write_private
 from cluster.state.input_files import not_text_error, read_bytes, read_secret_file, visible_secret
@@ -74,7 +75,7 @@ def prepare_backup(
         return backups.collect_backup(directory, system_ms(), held)
 
     with _exit_on_error():
-        if file.exists():
+        if exists(file):
             fail(f"{file} exists: name another file", exits.FAILED)
         if file.resolve().is_relative_to(directory.path.resolve()):
             raise ConfigError(

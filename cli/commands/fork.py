@@ -18,6 +18,7 @@ from cli.target import refuse_remote
 from cluster.admin.api.forks import PromoteStore
 from cluster.admin.api.status import GetClusterStatus
 from cluster.base.errors import ConfigError, SealedError
+from cluster.base.presence import exists
 from cluster.layout.names import name_of
 from cluster.layout.outbound import OUTBOUND_WORK, Outbound
 from cluster.state.config import expand_directories, expand_drives
@@ -103,7 +104,7 @@ def fork(
             chosen = _choose_identity(node, identity, write_identity, confirmation)
             keys = read_backup(backup, passphrase_file) if backup is not None else None
             node.check(chosen, keys)
-            if node.is_forked(chosen) and (write_identity is None or write_identity.exists()):
+            if node.is_forked(chosen) and (write_identity is None or exists(write_identity)):
                 paragraph(f"These drives belong to {_name(chosen)} already: nothing was changed.")
                 return
             _refuse_originals(node, chosen, same_paths=same_paths)
@@ -141,7 +142,7 @@ def _choose_identity(
     newest = node.newest
     if given is not None:
         return read_fork_identity(given)
-    if to_write is not None and to_write.exists():
+    if to_write is not None and exists(to_write):
         written = read_fork_identity(to_write)
         if written not in {begun, own}:
             raise ConfigError(

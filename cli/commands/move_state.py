@@ -11,6 +11,7 @@ from cli.exits import exit_on_error, fail, require_linux
 from cli.output.console import paragraph
 from cli.target import find_state_within, refuse_remote
 from cluster.base.errors import ConfigError
+from cluster.base.presence import exists
 from cluster.state.directory import CERTIFICATE_FILE, StateDirectory
 from cluster.state.relocation import advise_start, move_state
 
@@ -53,7 +54,7 @@ def _require_key_backup(old: StateDirectory, new: Path) -> None:
     from cluster.state.backup import judge_last_backup  # noqa: PLC0415 - slow to load
 
     record = old.read_record()
-    has_peer_port = (old.path / CERTIFICATE_FILE).exists()
+    has_peer_port = exists(old.path / CERTIFICATE_FILE)
     if record is None or has_peer_port or old.has_key_server:
         return
     is_kept = do_drives_keep_key(record.drives.values(), new, data_shards=1)

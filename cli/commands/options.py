@@ -24,6 +24,7 @@ from cli.target import (
     remote_options,
 )
 from cluster.base.errors import ConfigError
+from cluster.base.presence import is_dir, is_visible
 from cluster.state import input_files
 from cluster.state.locations import is_url, parse_location
 from cluster.state.pem_files import read_pem, select_authorities
@@ -127,7 +128,7 @@ def absolute_drive(name: str) -> str:
             fail(str(error), exits.USAGE)
     if is_remote():
         return name
-    is_path = "/" in name or (name != "" and Path(name).is_dir())
+    is_path = "/" in name or (name != "" and is_visible(Path(name)) and is_dir(Path(name)))
     return str(Path(name).absolute()) if is_path else name
 
 

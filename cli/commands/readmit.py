@@ -16,6 +16,7 @@ from cli.output.console import paragraph, show
 from cli.output.drives import name_drive
 from cluster.admin.api.drives import ReadmitDrives, ReadmittedDrive
 from cluster.base.errors import ConfigError
+from cluster.base.presence import exists
 from cluster.state.directory import NODE_FILE, StateDirectory
 from cluster.state.locations import is_url, parse_location
 from cluster.state.ownership import require_own_directory
@@ -50,7 +51,7 @@ def drive_readmit(
     """
     if bool(names) == everything:
         fail("name the drives to readmit, or give --all", exits.USAGE)
-    if state is not None and not (state / NODE_FILE).exists():
+    if state is not None and not exists(state / NODE_FILE):
         fail(f"no node has been started with the state directory {state}", exits.CONFIG)
     try:
         if state is None or node or _is_running(state):

@@ -6,6 +6,7 @@ from pathlib import Path
 from cli.client import send_request
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.iam import AddUser, SetPassword
+from cluster.base.presence import exists
 from cluster.state.durable_files import write_private
 
 _USER = "admin"
@@ -16,7 +17,7 @@ _PASSWORD_FILE = "console-password"  # noqa: S105 - the name of a file
 def ensure_administrator(directory: Path, state: Path) -> str:
     """Creates an administrator with a random password at the first start, and returns how to sign in."""
     path = directory / _PASSWORD_FILE
-    if path.exists():
+    if exists(path):
         return f"sign in as {_USER}; the first password is in {path}"
     password = secrets.token_urlsafe(15)
     try:

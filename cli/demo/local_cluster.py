@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 import attrs
 
+from cluster.base.presence import exists
 from cluster.state.directory import ENDPOINT_FILE, NODE_FILE
 from cluster.state.durable_files import create_directory, write_private
 from storectl.__main__ import STORECTL_COMMAND
@@ -89,7 +90,7 @@ class LocalNode:
         assert self.process is not None
         if self.process.poll() is not None:
             raise StartError(f"node {self.number} did not start:\n{self.log.read_text()}")
-        if not (self.state / ENDPOINT_FILE).exists():
+        if not exists(self.state / ENDPOINT_FILE):
             return False  # anything that listens on the port is another process
         try:
             with closing(make_connection(self.endpoint, 5)) as connection:
@@ -109,7 +110,7 @@ def make_connection(url: str, seconds: float) -> http.client.HTTPConnection:
 def start_cluster(nodes: Sequence[LocalNode]) -> None:
     """Starts all nodes and waits until they are ready. New nodes bootstrap or join the cluster. Raises StartError."""
     first, *others = nodes
-    is_new = {node.number: not (node.state / NODE_FILE).exists() for node in nodes}
+    is_new = {node.number: not exists(node.state / NODE_FILE) for node in nodes}
     forming = ["--bootstrap", str(len(nodes)), "--erasure", CODE] if is_new[first.number] else []
     first.start(*forming)
     token = first.root / "token"

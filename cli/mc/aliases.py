@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from cli.mc.session import McError, mc_options
+from cluster.base.presence import exists
 from cluster.state.input_files import read_text
 
 _FILE = "config.json"
@@ -64,7 +65,7 @@ def require_alias(target: str) -> McAlias:
 def read_aliases() -> dict[str, McAlias]:
     """Returns the stored aliases. Raises McError, ConfigError or OSError."""
     file = mc_directory() / _FILE
-    if not file.exists():
+    if not exists(file):
         return {}
     try:
         return _DECODER.decode(read_text(file)).aliases

@@ -20,6 +20,7 @@ from cli.mc.health import ask_health
 from cli.mc.session import McError, mc_options
 from cli.s3_client import S3Answer
 from cluster.base.errors import ConfigError
+from cluster.base.presence import list_matching
 from cluster.state.pem_files import read_authorities
 from ext.minio.encryption import NONCE_BYTES, SALT_BYTES, decrypt_message, encrypt_message
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
@@ -152,7 +153,7 @@ def _make_tls(url: str) -> ssl.SSLContext:
         tls.verify_mode = ssl.CERT_NONE
     elif url.startswith("https:"):
         tls.load_default_certs()
-        for file in mc_directory().glob("certs/CAs/*"):
+        for file in list_matching(mc_directory() / "certs/CAs"):
             with suppress(ConfigError):  # a mounted secret also has directories and keys
                 tls.load_verify_locations(cadata=read_authorities(file))
     return tls

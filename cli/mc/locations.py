@@ -17,6 +17,7 @@ from cli.mc.aliases import find_alias, require_alias
 from cli.mc.client import McClient
 from cli.mc.session import McError
 from cli.s3_client import S3Answer
+from cluster.base.presence import exists, is_dir, is_file, is_symlink
 from s3.remote import RemoteObject
 
 _PIECE_BYTES = 16 << 20  # with 10,000 parts, an object has at most 156 GiB
@@ -56,12 +57,12 @@ class LocalLocation:
 
     def is_directory(self) -> bool:
         """Returns whether this is a directory that exists."""
-        return Path(self.text).is_dir()
+        return is_dir(Path(self.text))
 
     def stat(self) -> McEntry | None:
         """Describes the file, if there is one."""
         path = Path(self.text)
-        return _describe_file(path, path.name) if path.exists() and not path.is_dir() else None
+        return _describe_file(path, path.name) if exists(path) and not is_dir(path) else None
 
     def entries(self, *, is_recursive: bool) -> Iterator[McEntry]:
         """Yields what begins with this path, with names from its last slash on.
@@ -72,11 +73,11 @@ class LocalLocation:
         for path in sorted(Path(directory).iterdir()):
             if not path.name.startswith(start):
                 continue
-            if path.is_file():
+            if is_file(path):
                 yield _describe_file(path, path.name)
-            elif path.is_dir() and not is_recursive:
+            elif is_dir(path) and not is_recursive:
                 yield _describe_file(path, f"{path.name}/")
-            elif path.is_dir() and not path.is_symlink():
+            elif is_dir(path) and not is_symlink(path):
                 for below in LocalLocation(f"{path}/").entries(is_recursive=True):
                     yield below._replace(name=f"{path.name}/{below.name}")
 
@@ -91,7 +92,7 @@ class LocalLocation:
         if self.text.endswith("/"):
             path.mkdir(parents=True, exist_ok=True)
             return
-        if path.exists() and not path.resolve().is_file():
+        if exists(path) and not is_file(path.resolve()):
             raise McError(f"{path} is not a regular file: use `mc cat`")
         path.parent.mkdir(parents=True, exist_ok=True)
         incomplete = path.with_name(f".mc-{os.urandom(8).hex()}.part")
@@ -236,7 +237,7 @@ def parse_any_location(text: str) -> McLocation:
     first, slash, _ = text.partition("/")
     if not text:
         raise McError("an argument is empty")
-    if find_alias(first) or (slash and not Path(first).is_dir()):
+    if find_alias(first) or (slash and not is_dir(Path(first))):
         return parse_server_location(text)
     return LocalLocation(text)
 

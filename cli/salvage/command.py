@@ -19,6 +19,7 @@ from cli.output.text import escaped, format_size
 from cli.salvage.output import MANIFEST_FILE, read_manifest
 from cli.target import refuse_remote
 from cluster.base.errors import ConfigError
+from cluster.base.presence import is_visible
 from cluster.state.config import expand_directories, expand_drives
 from cluster.state.directory import DEFAULT_DRIVE, HIDDEN_HOME, StateDirectory
 from cluster.state.locations import DriveUrl, only_directories
@@ -162,4 +163,4 @@ def _find_directories(patterns: tuple[str, ...]) -> list[Path]:
 def _find_drive(named: Path) -> Path:
     """Returns the drive within a DIR of `node start DIR...`, or else `named`."""
     inner = (named / DEFAULT_DRIVE, named / HIDDEN_HOME / DEFAULT_DRIVE)
-    return next(filter(os.path.isdir, inner), named)
+    return next(filter(is_visible, inner), named)

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import exists
 
 MANIFEST_FILE = "manifest.jsonl"
 _PARTIAL_FILE = "partial"  # the object that is being written
@@ -81,7 +82,7 @@ class OutputDirectory:
                 path /= directory
                 path.mkdir(exist_ok=True)
             if file is not None:
-                if os.path.lexists(path / last):
+                if exists(path / last, follow_symlinks=False):
                     return False
                 file.rename(path / last)
         except UnicodeEncodeError:  # the locale's encoding lacks a character

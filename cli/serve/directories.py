@@ -20,6 +20,7 @@ import msgspec
 
 from cli.serve.launch import Launch, console_address
 from cluster.base.errors import ConfigError
+from cluster.base.presence import is_symlink, is_visible
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.format import COPIES
@@ -84,11 +85,11 @@ def link_state(state: Path, environment: Mapping[str, str]) -> list[StateVariabl
     link = named / DEFAULT_STATE
     if os.path.realpath(state) in map(os.path.realpath, (named, link)):
         return []
-    if os.access(named / NODE_FILE, os.F_OK) or StateDirectory(link).is_locked:
+    if is_visible(named / NODE_FILE) or StateDirectory(link).is_locked:
         advice = f"STORECTL_STATE leads commands to another node: give them --state {state}"
         return [StateVariableTaken(advice)]
     with suppress(OSError):
-        if link.is_symlink():
+        if is_symlink(link):
             link.unlink()
         link.symlink_to(state)
     return []
@@ -99,7 +100,7 @@ def explain_named_state(
 ) -> list[StateVariableTaken]:
     """Returns advice for the log if STORECTL_STATE ties directories without a drive to an existing node."""
     named = environment.get("STORECTL_STATE")
-    if not named or Path(named).absolute() != state or not os.access(state / NODE_FILE, os.F_OK):
+    if not named or Path(named).absolute() != state or not is_visible(state / NODE_FILE):
         return []
     advice = f"STORECTL_STATE names the existing node of {state}: to create another store, unset it"
     return [] if _holding(DEFAULT_DRIVE, directories) else [StateVariableTaken(advice)]
@@ -126,7 +127,7 @@ def check_directories(directories: Sequence[Path], state: Path) -> None:
 def _explain_failed_creation(directory: Path, error: OSError) -> str:
     problem = f"cannot create the directory {directory}"
     parents = directory.absolute().parents
-    existing = next(parent for parent in parents if os.access(parent, os.F_OK))
+    existing = next(parent for parent in parents if is_visible(parent))
     if isinstance(error, PermissionError) and existing != Path("/"):
         return f"{problem}: {_explain_ownership(existing)}"
     return f"{problem}: {error.strerror}. In a container, mount a volume there"
@@ -144,7 +145,7 @@ def _explain_ownership(directory: Path) -> str:
 
 
 def _is_existing_store(directories: Sequence[Path], state: Path) -> bool:
-    if os.access(state / NODE_FILE, os.F_OK):
+    if is_visible(state / NODE_FILE):
         return os.access(state / NODE_FILE, os.R_OK)
     # The state directory may have been lost with its disk.
     return bool(_holding(f"{DEFAULT_DRIVE}/{COPIES[0]}", directories))
@@ -157,7 +158,7 @@ def _find_homes(directories: Sequence[Path], *, imports: bool) -> list[Path]:
     contents: dict[Path, set[str]] = {}
     while not any(contents.values()) and contents.keys() != set(directories):
         contents = call_for_directories(
-            lambda directory: {name for name in names if os.access(directory / name, os.F_OK)},
+            lambda directory: {name for name in names if is_visible(directory / name)},
             directories,
         )
     present = set[str]().union(*contents.values())
@@ -183,7 +184,7 @@ def _find_homes(directories: Sequence[Path], *, imports: bool) -> list[Path]:
             )
     # If no volume is mounted, only the spare record shows that the store was imported.
     spare = SpareRecord.locate([directories[0] / hidden_drive], os.environ).path / NODE_FILE
-    is_hidden = DEFAULT_DRIVE not in present if present else os.access(spare, os.F_OK)
+    is_hidden = DEFAULT_DRIVE not in present if present else is_visible(spare)
     if is_hidden:
         return [directory / HIDDEN_HOME for directory in directories]
     return list(directories)
@@ -194,16 +195,14 @@ def _find_state(directories: Sequence[Path], environment: Mapping[str, str]) -> 
     holders = _holding(DEFAULT_STATE, directories)
     moved = _holding(f"{DEFAULT_STATE}/{MOVED_FILE}", holders)
     if states := [directory / DEFAULT_STATE for directory in holders if directory not in moved]:
-        return min(states, key=Path.is_symlink)  # in a copy, a link leads to the original
+        return min(states, key=is_symlink)  # in a copy, a link leads to the original
     named = environment.get("STORECTL_STATE")
-    if named and os.access(Path(named, NODE_FILE), os.F_OK):
+    if named and is_visible(Path(named, NODE_FILE)):
         return Path(named)
     return (moved or directories)[0] / DEFAULT_STATE
 
 
 def _holding(name: str, directories: Sequence[Path]) -> list[Path]:
     """Returns the directories that have an entry of this name, without those whose disks hang."""
-    has_entry = call_for_directories(
-        lambda directory: os.access(directory / name, os.F_OK), directories
-    )
+    has_entry = call_for_directories(lambda directory: is_visible(directory / name), directories)
     return [directory for directory in directories if has_entry.get(directory)]

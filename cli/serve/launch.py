@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import attrs
 
+from cluster.base.presence import is_visible
 from cluster.state.config import OR_ANY_PORT, Config
 from cluster.state.directory import CREDENTIALS_FILE
 
@@ -96,7 +97,7 @@ def describe_node(endpoint: str, admin_url: str | None, state: Path, warning: st
     """Returns the text with which a node greets."""
     console = f"  console    {admin_url}  (sign in with the root keys)\n" if admin_url else ""
     keys = f"  root keys  in {state / CREDENTIALS_FILE}\n"
-    if not (state / CREDENTIALS_FILE).exists():  # as with a key server
+    if not is_visible(state / CREDENTIALS_FILE):  # as with a key server
         keys = ""
     caution = f"{textwrap.fill(f'Warning: {warning}.', _WIDTH)}\n\n" if warning else ""
     return f"\nstorectl is running.\n\n  endpoint   {endpoint}\n{console}{keys}\n{caution}"

@@ -19,6 +19,7 @@ from pathlib import Path
 import msgspec
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import is_file, is_mount, is_symlink, is_visible
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.file_system.file_ops import make_private
 from cluster.engine.local.format import COPIES
@@ -78,8 +79,7 @@ def _find_homes(state: Path, drives: Sequence[Path]) -> list[Path]:
 
 def _list_foreign_entries(path: Path) -> list[Path]:
     """Returns those of a path and its parents within its mount that belong neither to root nor to this user."""
-    # Unlike Path.is_mount, this does not take a link to another file system for a mount point.
-    on_mount = itertools.takewhile(lambda entry: not os.path.ismount(entry), (path, *path.parents))
+    on_mount = itertools.takewhile(lambda entry: not is_mount(entry), (path, *path.parents))
     return [entry for entry in on_mount if entry.lstat().st_uid not in {0, os.geteuid()}]
 
 
@@ -121,7 +121,7 @@ def become_owner(
 
 def _find_obstacle(state: Path, drives: Sequence[Path], files: Sequence[Path]) -> str:
     """Returns what the real user of this process cannot do, or an empty string."""
-    own = [path for path in (state / NODE_FILE, state / _ROOT_MARKER) if os.access(path, os.F_OK)]
+    own = [path for path in (state / NODE_FILE, state / _ROOT_MARKER) if is_visible(path)]
     for path in (*own, *files):
         if not os.access(path, os.R_OK):
             return f"read {path}"
@@ -148,7 +148,7 @@ def check_user(state: Path, drives: Sequence[Path], *, allow_root: bool = False)
     marker = state / _ROOT_MARKER
     paths = shlex.join(str(path) for path in (state, *drives))
     if os.geteuid() != 0:
-        if not os.access(marker, os.F_OK):
+        if not is_visible(marker):
             return
         if not os.access(marker, os.R_OK | os.W_OK):
             raise ConfigError(
@@ -177,12 +177,13 @@ def protect_secrets(state: Path, given: Iterable[Path]) -> list[SecretExposed]:
     `given` names secret files that the operator manages. Their modes are never changed, and neither is the mode of a
     file that a symbolic link in the state directory leads to.
     """
-    own = [path for path in (state / name for name in SECRET_FILES) if path.is_file()]
+    paths = (state / name for name in SECRET_FILES)
+    own = [path for path in paths if is_visible(path) and is_file(path)]
     for path in own:
-        if not path.is_symlink():
+        if not is_symlink(path):
             make_private(path)
     is_closed = not state.stat().st_mode & (stat.S_IXGRP | stat.S_IXOTH)
-    reachable = [path.resolve() for path in own if path.is_symlink() or not is_closed]
+    reachable = [path.resolve() for path in own if is_symlink(path) or not is_closed]
     warnings = (describe_exposure(path) for path in dict.fromkeys((*reachable, *given)))
     return [SecretExposed(warning) for warning in warnings if warning]
 

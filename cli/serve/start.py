@@ -37,6 +37,7 @@ from cli.serve.standard_streams import reserve_standard_streams
 from cli.serve.supervisor import describe_exit, supervise
 from cluster.base.capacity import REQUIRED_BYTES, memory_bytes
 from cluster.base.errors import ConfigError
+from cluster.base.presence import is_file, is_visible, may_exist
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drive_lifecycle.start_plan import NO_ANSWER, inspect_directories
 from cluster.engine.local.file_system.directory_calls import call_for_directories
@@ -50,6 +51,7 @@ from cluster.node.preparation import (
     StateDirectoryLost,
     are_drives_unused,
     find_state_directory,
+    has_node_record,
     open_state_directory,
 )
 from cluster.node.running import RETRY_SECONDS
@@ -146,7 +148,7 @@ def start_node(
             extensions["console"] = _with_redirect(extensions["console"], config, shared)
         drives = expand_drives(config.drives)
         state = find_state_directory(config, drives)
-        if token_file is not None and not seeds and not (state / NODE_FILE).exists():
+        if token_file is not None and not seeds and not has_node_record(state):
             raise ConfigError("to join with --token-file, name a node of the cluster with --seed")
         _do_without(config, state, damaged)
         _check_new_secret(secret, state)
@@ -224,7 +226,7 @@ def _lock_state(config: Config, state: Path, launch: Launch, *, may_join: bool) 
     spare = SpareRecord.locate(drives, os.environ, config.peer_listen)
     lost = spare.recall(state, may_join=may_join)
     if lost is None:
-        if not may_join and not os.access(state / NODE_FILE, os.F_OK) and are_drives_unused(drives):
+        if not may_join and not is_visible(state / NODE_FILE) and are_drives_unused(drives):
             spare.check_may_form()
         check_directories(launch.directories, state)
     directory = open_state_directory(state)
@@ -350,7 +352,7 @@ def _find_damaged_files(*files: Path | None) -> dict[Path, str]:
 def _find_damage(file: Path) -> str:
     """Returns what a disk has done to a regular file, or an empty string. Other problems are left to its reader."""
     try:
-        if not file.is_file():
+        if not is_file(file):
             return ""
         with file.open("rb") as stream:
             return "it holds only zeros" if set(stream.read(MAX_SECRET_BYTES)) == {0} else ""
@@ -361,7 +363,7 @@ def _find_damage(file: Path) -> str:
 def _do_without(config: Config, state: Path, damaged: Mapping[Path, str]) -> None:
     """Lets a member start although the files for joining are damaged. Raises ConfigError for a new node."""
     for file, reason in damaged.items():
-        if not (state / NODE_FILE).exists():
+        if not has_node_record(state):
             raise ConfigError(
                 f"{file} cannot be read ({reason}): check its disk, and write it again"
             )
@@ -384,7 +386,7 @@ def _options(
     seeds = tuple(dict.fromkeys(seed for pattern in seeds for seed in expand_range(pattern)))
     check_seeds(seeds)
     token = os.environ.get("STORECTL_JOIN_TOKEN", "")
-    if token_file is not None and token_file.exists():  # a restart needs no token
+    if token_file is not None and may_exist(token_file):  # a restart needs no token
         try:
             token = trim(read_text(token_file, MAX_SECRET_BYTES))
         except ConfigError as error:
@@ -410,7 +412,7 @@ def _read_cluster_secret(path: Path | None) -> str | None:
 
 def _check_new_secret(secret: str | None, state: Path) -> None:
     """Raises ConfigError if a new node has a cluster secret with invisible characters, unless that is binary."""
-    if secret is None or (state / NODE_FILE).exists():
+    if secret is None or has_node_record(state):
         return
     is_binary = _UNDECODED.search(secret.removeprefix(_UTF_16_MARK)) is not None
     if not is_binary:

@@ -7,6 +7,7 @@ import threading
 from pathlib import Path
 
 from cli.serve.start import start_node
+from cluster.base.presence import is_visible
 from cluster.state.directory import DEFAULT_DRIVE, DEFAULT_STATE
 
 
@@ -29,6 +30,6 @@ def run_temporary_node(directory: Path, listen: str) -> None:
 def _end_with_parent(directory: Path) -> None:
     # A buffered read would hold a lock that the interpreter needs to shut down.
     os.read(sys.stdin.fileno(), 1)
-    while directory.exists():  # the node may write while its files are removed
+    while is_visible(directory):  # the node may write while its files are removed
         shutil.rmtree(directory, ignore_errors=True)
     os._exit(0)

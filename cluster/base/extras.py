@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from cluster.base.presence import is_visible
+
 
 def advise_extra(extra: str, distribution: str = "storectl", prefix: str = sys.prefix) -> str:
     """Returns a clause with the command that adds an extra to the Python environment in `prefix`.
@@ -25,9 +27,9 @@ def advise_extra(extra: str, distribution: str = "storectl", prefix: str = sys.p
     ]
     root = Path(prefix)
     python = str(root / "bin/python3")
-    if (root / "pipx_metadata.json").exists():
+    if is_visible(root / "pipx_metadata.json"):
         command = ["pipx", "inject", root.name]
-    elif (root / "uv-receipt.toml").exists() or _was_installed_by_uv(package):
+    elif is_visible(root / "uv-receipt.toml") or _was_installed_by_uv(package):
         command = ["uv", "pip", "install", "--python", python]
     else:
         command = [python, "-m", "pip", "install"]

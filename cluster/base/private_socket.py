@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import is_file
 
 if TYPE_CHECKING:  # commands need not wait for it
     import trio
@@ -66,7 +67,7 @@ def connect_privately(path: Path, timeout_seconds: float) -> socket.socket:
 def remove_private_socket(path: Path) -> None:
     """Removes the file at the path, and the temporary directory to which it may lead."""
     with suppress(OSError):
-        if path.is_file():
+        if is_file(path):
             target = _follow_pointer(path)
             target.unlink()
             target.parent.rmdir()
@@ -76,7 +77,7 @@ def remove_private_socket(path: Path) -> None:
 @contextmanager
 def finding_address(path: Path) -> Iterator[str]:
     """Yields the address of the socket, which is valid until the block exits."""
-    if path.is_file():
+    if is_file(path):
         path = _follow_pointer(path)
     with _short_path(path) as address:
         yield address

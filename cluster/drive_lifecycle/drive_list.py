@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
+from cluster.base.presence import is_dir, is_visible
 from cluster.drive_lifecycle.start_plan import NOT_NAMED, Plan, Slot, inspect_directories
 from cluster.drives.drive import DriveState
 from cluster.engine.local.directory_lock import DriveLock
@@ -63,7 +64,8 @@ def check_new_directory(
 def is_empty_volume(directory: FoundDirectory) -> bool:
     """Returns whether a directory is empty, or has yet to be created in a volume of `node start DIR...`."""
     if directory.content is DirectoryContent.ABSENT and isinstance(directory.path, Path):
-        return find_volume(directory.path).is_dir()
+        volume = find_volume(directory.path)
+        return is_visible(volume) and is_dir(volume)
     return directory.content is DirectoryContent.EMPTY
 
 

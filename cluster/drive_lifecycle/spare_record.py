@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import is_visible, list_matching
 from cluster.drive_lifecycle.recorded_paths import may_hold_node
 from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.standing.conversion import convert_spare
@@ -53,11 +54,11 @@ class SpareRecord(msgspec.Struct, frozen=True):
         A copy of the node itself has its drives at other paths, so it finds none of the original's.
         """
         copies = []
-        for file in self.path.parent.glob(f"*/{NODE_FILE}"):
+        for path in self._list_all():
             with suppress(ConfigError):
-                held = StateDirectory(file.parent).read_record()
+                held = StateDirectory(path).read_record()
                 if held is not None and held.drives.items() & record.drives.items():
-                    copies.append(file.parent)
+                    copies.append(path)
         return copies
 
     def keep(self, record: NodeRecord, fates: Testimony, *, is_needed: bool) -> None:
@@ -85,18 +86,18 @@ class SpareRecord(msgspec.Struct, frozen=True):
         """
         if not self.peer_listen or self.peer_listen.endswith(":0"):
             return
-        for file in self.path.parent.glob(f"*/{_PEER_LISTEN_FILE}"):
-            with suppress(OSError):
-                if file.read_bytes() != self.peer_listen.encode():
+        for path in self._list_all():
+            with suppress(FileNotFoundError, NotADirectoryError, PermissionError):
+                if (path / _PEER_LISTEN_FILE).read_bytes() != self.peer_listen.encode():
                     continue
-                record = StateDirectory(file.parent).read_record()
+                record = StateDirectory(path).read_record()
                 if record is not None:
                     raise ConfigError(
                         f"this node has no drives, but the node at {self.peer_listen} belongs to cluster "
                         f"{record.cluster.hex()[:8]}, and had its drives at "
                         f"{', '.join(map(str, record.drives.values()))}: check the paths, and mount the disks. If "
                         "they are lost, and the cluster has other nodes, give it all other nodes as --seed. To "
-                        f"form a new, empty store instead, first remove {file.parent}"
+                        f"form a new, empty store instead, first remove {path}"
                     )
 
     def recall(self, state: Path, *, may_join: bool) -> NodeRecord | None:
@@ -106,7 +107,7 @@ class SpareRecord(msgspec.Struct, frozen=True):
             ConfigError: The start would form a new store in the place of the recorded one. A node that `may_join`
                 a cluster does not do that.
         """
-        if os.access(state / NODE_FILE, os.F_OK) or not os.access(self.path / NODE_FILE, os.F_OK):
+        if is_visible(state / NODE_FILE) or self.path not in self._list_all():
             return None
         record = StateDirectory(self.path).read_record()
         if record is None:
@@ -149,6 +150,12 @@ class SpareRecord(msgspec.Struct, frozen=True):
         forgotten = [path for path in spare.added if path not in record.added]
         if (record.cluster, record.node) in _find_owners(forgotten):
             state.write_record(replace(record, added=(*record.added, *forgotten)))
+
+    def _list_all(self) -> list[Path]:
+        """Returns the directories of the copies of all nodes of this user. Raises OSError."""
+        with suppress(PermissionError):  # a service may have been given the home of another user
+            return list_matching(self.path.parent)
+        return []
 
 
 def _find_owners(paths: Sequence[DriveLocation]) -> set[tuple[bytes, int]]:

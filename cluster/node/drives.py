@@ -9,6 +9,7 @@ import trio
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
+from cluster.base.presence import exists, is_mount
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.drive_list import check_new_directory
 from cluster.drive_lifecycle.slots import DriveSlots
@@ -66,9 +67,17 @@ class NodeDrives:
         drives = only_directories(slot.path for slot in self._slots.plan.slots)
         volumes = {volume, *map(find_volume, drives)}
 
+        def leads_to_mount(directory: Path) -> bool | None:
+            with suppress(OSError):
+                return is_mount(directory.resolve())
+            return None
+
         def looks_unmounted() -> bool:
-            mounts = call_for_directories(Path.is_mount, volumes)
-            is_plain_directory = mounts.pop(volume, None) is False  # None if its disk hangs
+            answers = call_for_directories(leads_to_mount, volumes)
+            mounts = {other: answer for other, answer in answers.items() if answer is not None}
+            is_plain_directory = (
+                mounts.pop(volume, None) is False
+            )  # None if its disk fails or hangs
             return is_plain_directory and bool(mounts) and all(mounts.values())
 
         if await self._runtime.offload(looks_unmounted):
@@ -96,7 +105,7 @@ class NodeDrives:
         """Returns the size in bytes of the file system on which the directory exists or will be created."""
 
         def measure() -> int:
-            there = path if path.exists() else find_volume(path)
+            there = path if exists(path) else find_volume(path)
             return FileOps().free_bytes(there)[0]
 
         return await self._runtime.offload(measure)

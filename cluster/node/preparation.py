@@ -13,6 +13,7 @@ import msgspec
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
+from cluster.base.presence import exists, is_dir, is_visible
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.drive_list import store_list
 from cluster.drive_lifecycle.recorded_paths import list_locations, read_own_record
@@ -33,7 +34,14 @@ from cluster.engine.local.format import (
     FoundDirectory,
 )
 from cluster.state.config import Config, expand_drives
-from cluster.state.directory import DEFAULT_STATE, FORK_FILE, HISTORY, NodeRecord, StateDirectory
+from cluster.state.directory import (
+    DEFAULT_STATE,
+    FORK_FILE,
+    HISTORY,
+    NODE_FILE,
+    NodeRecord,
+    StateDirectory,
+)
 from cluster.state.durable_files import (
     UNSUPPORTED_ADVICE,
     create_directory,
@@ -44,6 +52,7 @@ from cluster.state.locations import DriveLocation
 from cluster.state.mirror import MIRROR
 from cluster.state.relocation import refuse_moved
 
+_OWNER_ADVICE = "Make this user its owner (chown -R), or choose another one with --state"
 _DISK_ADVICE = (
     "Its file system is full, damaged or read-only: repair it and mount it for writing, or copy the directory to "
     "another disk, and name the copy with --state"
@@ -80,27 +89,37 @@ def find_state_directory(config: Config, paths: Sequence[DriveLocation]) -> Path
 
 def open_state_directory(path: Path) -> StateDirectory:
     """Opens the state directory, creating it if necessary. Raises ConfigError if no node can use it."""
-    advice = "Make this user its owner (chown -R), or choose another one with --state"
     try:
         create_directory(path, 0o700)
         entries = [entry for entry in path.iterdir() if entry.name not in SYSTEM_ENTRIES]
     except OSError as error:
-        advice = _DISK_ADVICE if is_disk_error(error) else advice
-        raise ConfigError(
-            f"cannot use the state directory {path}: {error.strerror}. {advice}"
-        ) from error
+        raise _explain_unusable(path, error) from error
     if not os.access(path, os.W_OK | os.X_OK):
-        advice = _DISK_ADVICE if os.statvfs(path).f_flag & os.ST_RDONLY else advice
+        advice = _DISK_ADVICE if os.statvfs(path).f_flag & os.ST_RDONLY else _OWNER_ADVICE
         raise ConfigError(f"cannot write to the state directory {path}. {advice}")
     refuse_moved(path)
-    if (path / FORK_FILE).exists():
+    if exists(path / FORK_FILE):
         raise ConfigError(
             f"`storectl cluster fork` has not finished with {path}: run it again, with the same options"
         )
     # A directory with subdirectories may be shared with other users, so its permissions are left alone.
-    if not any(entry.is_dir() and entry.name not in {MIRROR, HISTORY} for entry in entries):
+    others = [entry for entry in entries if entry.name not in {MIRROR, HISTORY}]
+    if not any(is_visible(entry) and is_dir(entry) for entry in others):
         make_private(path)
     return StateDirectory(path)
+
+
+def has_node_record(state: Path) -> bool:
+    """Returns whether a node has finished a start with a state directory. Raises ConfigError if that is unknown."""
+    try:
+        return exists(state / NODE_FILE)
+    except OSError as error:
+        raise _explain_unusable(state, error) from error
+
+
+def _explain_unusable(state: Path, error: OSError) -> ConfigError:
+    advice = _DISK_ADVICE if is_disk_error(error) else _OWNER_ADVICE
+    return ConfigError(f"cannot use the state directory {state}: {error.strerror}. {advice}")
 
 
 def are_drives_unused(paths: Sequence[DriveLocation]) -> bool:

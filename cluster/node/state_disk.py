@@ -13,6 +13,7 @@ import trio
 
 from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ConfigError
+from cluster.base.presence import is_dir, is_visible
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.statuses import ask_statuses
@@ -64,7 +65,7 @@ class StateDisk:
         if state.path.name == DEFAULT_STATE and self._holds(state.path.parent):
             self.sharers = set(spare.named) & {state.path.with_name(DEFAULT_DRIVE)}
         home = find_nearest_existing(spare.path)
-        self._can_keep_spare = home.is_dir() and os.access(home, os.W_OK) and not self._holds(home)
+        self._can_keep_spare = is_dir(home) and os.access(home, os.W_OK) and not self._holds(home)
         # No start command outlives the system disk.
         self.is_system_disk = self._holds(Path("/"))
         self._needs_spare = False
@@ -180,7 +181,7 @@ class StateDisk:
     def _holds_drive(self, directory: Path) -> bool:
         """Returns whether a directory has a formatted drive, and is on this disk. Blocking."""
         # An empty mount point is on another disk than its drive.
-        return os.access(directory / COPIES[0], os.F_OK) and self._holds(directory)
+        return is_visible(directory / COPIES[0]) and self._holds(directory)
 
 
 def _find_disk(path: Path) -> int:

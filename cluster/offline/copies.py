@@ -1,6 +1,5 @@
 """Reads the data of tiered versions from directories into which their tiers were downloaded. All I/O blocks."""
 
-import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -8,6 +7,7 @@ import attrs
 
 from cluster.base.errors import CorruptError
 from cluster.base.ids import ClusterId
+from cluster.base.presence import may_exist
 from cluster.objects.tier_format import Frames, copy_name
 from cluster.register.records import Version
 
@@ -24,7 +24,7 @@ class OfflineCopies:
         return None if version.tiered is None else copy_name(self._cluster, version.tiered.copy_id)
 
     def open_all(self, version: Version) -> list[Iterator[memoryview]]:
-        """Returns a reader for each directory that has the copy of a version.
+        """Returns a reader for each directory that may have the copy of a version.
 
         A reader yields only verified blocks, and raises CorruptError at the first one that it cannot.
         """
@@ -34,8 +34,7 @@ class OfflineCopies:
             return []
         paths = (directory / name for directory in self._directories)
         frames = Frames(tiered, version.size)
-        # Unlike Path.is_file, this raises no error for a directory that cannot be searched.
-        return [_read_frames(path, frames) for path in filter(os.path.isfile, paths)]
+        return [_read_frames(path, frames) for path in filter(may_exist, paths)]
 
 
 def _read_frames(path: Path, frames: Frames) -> Iterator[memoryview]:

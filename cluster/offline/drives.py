@@ -12,6 +12,7 @@ import attrs
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId
+from cluster.base.presence import has_content
 from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.engine.index.group_commit import COMMIT_SEQ
 from cluster.engine.index.sqlite import INDEX_FILE
@@ -196,7 +197,7 @@ def replay_journal(drive: OfflineDrive, stack: ExitStack) -> list[OfflineDrive]:
     """
     journal = drive.path / JOURNAL_FILE
     try:
-        has_journal = journal.exists() and journal.stat().st_size
+        has_journal = has_content(journal)
         if not has_journal or (drive.index is not None and not drive.index.find_damage()):
             return []
         place = Path(stack.enter_context(TemporaryDirectory(prefix="storectl-")))

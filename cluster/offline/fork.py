@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId
+from cluster.base.presence import exists
 from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_lock import DriveLock
@@ -137,7 +138,7 @@ class CopiedNode:
     def find_interrupted(self) -> ForkIdentity | None:
         """Returns the identity with which an interrupted command has begun, if any. Raises ConfigError."""
         path = self.state.path / FORK_FILE
-        return read_fork_identity(path) if path.exists() else None
+        return read_fork_identity(path) if exists(path) else None
 
     def find_own_identity(self) -> ForkIdentity | None:
         """Returns the identity of the fork to which the state directory and some of the drives belong, if any."""
@@ -251,7 +252,7 @@ class CopiedNode:
         """
         state = self.state
         files = FileOps()
-        if not state.path.exists():
+        if not exists(state.path):
             create_directory(state.path, 0o700)
         write_fork_identity(state.path / FORK_FILE, identity)
         if identity_file is not None:
@@ -321,7 +322,7 @@ def open_copied_node(
     formats = _read_formats(paths)
     for path in paths:
         require_own_directory(path)
-    if state.path.exists():
+    if exists(state.path):
         require_own_directory(state.path)
     with ExitStack() as stack:
         indexes = {path: _find_own_index(path, index_directories) for path in paths}
@@ -333,7 +334,7 @@ def open_copied_node(
                 raise ConfigError(
                     f"{path} is in use by a running node, so it is probably not a copy. Nothing was changed"
                 ) from None
-        if state.path.exists():
+        if exists(state.path):
             state.lock()
         layout, evidence = _read_indexes(formats, indexes)
         yield CopiedNode(
@@ -349,7 +350,7 @@ def open_copied_node(
 def _refuse_hard_links(directory: Path) -> None:
     """Raises ConfigError if a file that nodes change in place is shared with another directory, as after `cp -l`."""
     for file in directory / INDEX_FILE, directory / JOURNAL_FILE:
-        if file.exists() and file.lstat().st_nlink > 1:
+        if exists(file) and file.lstat().st_nlink > 1:
             raise ConfigError(
                 f"{file} has a hard link in another directory, so the fork would change that one too: copy the drive "
                 "without hard links"

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import CorruptError
 from cluster.base.ids import RowKey
+from cluster.base.presence import is_visible
 from cluster.drives.drive import DriveError
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.shards.files import SET_ASIDE, read_blocks, read_footer
@@ -29,7 +30,7 @@ class _WithSetAside(FileOps):
     """Also finds the shard files that a node has set aside."""
 
     def open_read(self, path: Path) -> int:
-        if path.exists():
+        if is_visible(path):
             return super().open_read(path)
         drive_root = path.parents[2]
         return super().open_read(drive_root / SET_ASIDE / path.name)

@@ -75,6 +75,6 @@ def find_unlisted(
 def _list_files(roots: Sequence[Path]) -> Iterator[tuple[bytes, Path]]:
     """Yields the data id and the path of each shard file of these drives, including those that were set aside."""
     for top in (root / name for root in roots for name in ("shards", SET_ASIDE)):
-        for directory, _, names in os.walk(top):  # it passes over unreadable directories
+        for directory, _, names in os.walk(top):  # noqa: FS001 - salvage takes what is readable
             for match in filter(None, map(_NAME.fullmatch, names)):
                 yield bytes.fromhex(match[1]), Path(directory, match[0])

@@ -6,6 +6,7 @@ The node trusts the next CA before it uses it, and the previous one afterwards. 
 from contextlib import suppress
 from pathlib import Path
 
+from cluster.base.presence import exists
 from cluster.state.directory import (
     AUTHORITY_FILE,
     CERTIFICATE_KEY_FILE,
@@ -68,7 +69,7 @@ def activate_next_authority(state: Path, *, with_new_key: bool) -> None:
 def finish_activation(state: Path) -> None:
     """Completes `activate_next_authority` if a crash has interrupted it after its commit point."""
     new_key = state / NEXT_CERTIFICATE_KEY_FILE
-    if new_key.exists() and not (state / NEXT_AUTHORITY_FILE).exists():
+    if exists(new_key) and not exists(state / NEXT_AUTHORITY_FILE):
         rename_mirrored(new_key, state / CERTIFICATE_KEY_FILE)
 
 

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId
+from cluster.base.presence import exists
 from cluster.state.authority_files import (
     forget_authorities,
     read_intact_authority,
@@ -232,7 +233,7 @@ def note_key_server(state: StateDirectory, master_key: bytes) -> None:
     The mark holds the fingerprint of `master_key`, so that `judge_last_backup` can recognize a backup without the key.
     """
     path = state.path / KEY_SERVER_FILE
-    if not path.exists() or read_mirrored(path) != _fingerprint_key(master_key):
+    if not exists(path) or read_mirrored(path) != _fingerprint_key(master_key):
         write_mirrored(path, _fingerprint_key(master_key))
 
 
@@ -272,7 +273,7 @@ def create_authority(state: StateDirectory, cluster: ClusterId, now_ms: int) -> 
             f"the drive belongs to cluster {cluster.hex()[:8]}, and {state.path} to cluster "
             f"{record.cluster.hex()[:8]}: specify a new state directory with --state"
         )
-    if path.exists():
+    if exists(path):
         raise ConfigError(
             f"{path} already exists: copy it to the nodes that lack it. If a node refuses it as older than the last "
             "rotation, restore the newest backup instead, or remove the file if there is none"

@@ -28,6 +28,7 @@ import msgspec
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.base.presence import exists, list_matching
 from cluster.state.locations import parse_location
 from cluster.state.mirror import (
     MIRROR,
@@ -210,17 +211,17 @@ class StateDirectory(msgspec.Struct, frozen=True):
     @property
     def has_key(self) -> bool:
         """Whether the master key's file exists, even if it is invalid."""
-        return self.key_path.exists()
+        return exists(self.key_path)
 
     @property
     def has_key_server(self) -> bool:
         """Whether a key server wraps the master key or the next one, so that only a running node has it."""
-        return (self.path / KEY_SERVER_FILE).exists()
+        return exists(self.path / KEY_SERVER_FILE)
 
     @property
     def is_joining(self) -> bool:
         """Whether the node has begun to join a cluster, and has not finished a start in it yet."""
-        return (self.path / CERTIFICATE_KEY_FILE).exists() and not (self.path / NODE_FILE).exists()
+        return exists(self.path / CERTIFICATE_KEY_FILE) and not exists(self.path / NODE_FILE)
 
     def read_key(self) -> bytes:
         """Reads the master key. Raises SealedError if it is missing, unreadable or malformed."""
@@ -271,7 +272,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
         """Removes all files that hold a master key with one of these ids."""
         if not ids:
             return
-        for path in self.path.glob(f"{KEY_FILE}*"):
+        for path in list_matching(self.path, f"{KEY_FILE}*"):
             key = _find_key(path)
             if key is not None and identify_key(key) in ids:
                 self.remove(path.name)
@@ -282,7 +283,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
 
     def _put_key(self, path: Path, key: bytes) -> None:
         """Writes a key to `path`, after it has renamed any file there to cluster.key.old, or to a numbered variant."""
-        if path.exists():
+        if exists(path):
             rename_mirrored(path, _unused(self.path / f"{KEY_FILE}.old"))
         write_mirrored(path, _encode_key(key))
 
@@ -308,7 +309,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
 
         Raises ConfigError if the file is unreadable.
         """
-        if not (self.path / name).exists():
+        if not exists(self.path / name):
             return None
         certificate, _, key = read_private(self.path / name).partition(_CERTIFICATE_END)
         return certificate + _CERTIFICATE_END, key
@@ -324,7 +325,7 @@ class StateDirectory(msgspec.Struct, frozen=True):
     def archive_former_store(self) -> None:
         """Moves a former store's files into a new subdirectory, which remains usable as its state directory."""
         files = [self.path / name for name in _FILES_OF_A_STORE]
-        present = [path for path in files if path.exists()]
+        present = [path for path in files if exists(path)]
         if present:
             aside = _unused(self.path / "former")
             aside.mkdir(mode=0o700)
@@ -374,7 +375,7 @@ def _unused(path: Path) -> Path:
     """Returns `path`, with a numeric suffix if it already exists."""
     number = 1
     free = path
-    while free.exists():
+    while exists(free):
         number += 1
         free = path.with_name(f"{path.name}-{number}")
     return free

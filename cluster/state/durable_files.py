@@ -7,6 +7,8 @@ from contextlib import ExitStack, suppress
 from itertools import takewhile
 from pathlib import Path
 
+from cluster.base.presence import exists, is_visible
+
 # File systems report metadata that fails its verification as EUCLEAN or EBADMSG.
 _DISK_ERRORS = frozenset(
     {
@@ -64,7 +66,7 @@ def give_to_owner_of(like: os.stat_result, path: Path) -> None:
 
 def find_nearest_existing(path: Path) -> Path:
     """Returns an absolute path itself, or its nearest ancestor that this user can see."""
-    return next(ancestor for ancestor in (path, *path.parents) if os.access(ancestor, os.F_OK))
+    return next(ancestor for ancestor in (path, *path.parents) if is_visible(ancestor))
 
 
 def create_directory(
@@ -75,7 +77,7 @@ def create_directory(
     Syncing a file does not make the entries above it durable; see fsync(2). `mode` applies only to `path` itself.
     """
     path = path.absolute()
-    missing = list(takewhile(lambda ancestor: not ancestor.exists(), (path, *path.parents)))
+    missing = list(takewhile(lambda ancestor: not exists(ancestor), (path, *path.parents)))
     path.mkdir(mode=mode, parents=True, exist_ok=True)
     for created in missing:
         with suppress(PermissionError):  # a parent may be writable without being readable

@@ -21,6 +21,7 @@ import trio
 from Crypto.Protocol.SecretSharing import Shamir
 from msgspec.structs import replace
 
+from cluster.base.presence import exists, list_matching
 from cluster.state.durable_files import sync_directory, write_private
 
 KEY_SHARE_FILE = "key-share"
@@ -85,7 +86,7 @@ def _read(directory: Path, name: str = KEY_SHARE_FILE) -> _Share | None:
 
 def _stage(directory: Path, share: _Share) -> bool:
     """Writes a new share beside the drive's current one. Returns False if the drive is not mounted."""
-    is_mounted = (directory / "format.json").exists()  # never write into an empty mount point
+    is_mounted = exists(directory / "format.json")  # never write into an empty mount point
     if is_mounted:
         write_private(directory / _NEXT_SHARE_FILE, msgspec.json.encode(share) + b"\n")
     return is_mounted
@@ -100,7 +101,7 @@ def _commit(directory: Path) -> bool:
 
 def _remove(directory: Path) -> bool:
     """Removes all shares from a drive. It returns True, which `on_all_drives` tells from a failure."""
-    for path in list(directory.glob(f"{KEY_SHARE_FILE}*")):  # also those of interrupted writes
+    for path in list_matching(directory, f"{KEY_SHARE_FILE}*"):  # also interrupted writes
         path.unlink()
         sync_directory(directory)
     return True

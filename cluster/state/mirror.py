@@ -18,6 +18,7 @@ from typing import NamedTuple
 import crc32c
 import msgspec
 
+from cluster.base.presence import exists, find_status, list_matching, may_exist
 from cluster.state.durable_files import (
     give_to_owner_of,
     is_disk_error,
@@ -106,7 +107,7 @@ def scrub_mirrored(state: Path) -> list[FileDamage]:
     with _locked(state) as has_mirror:
         if not has_mirror:
             return []
-        for scratch in (state / MIRROR).glob("*.new"):
+        for scratch in list_matching(state / MIRROR, "*.new"):
             scratch.unlink()
         names = {file.name for directory in (state, state / MIRROR) for file in directory.iterdir()}
         return [
@@ -149,7 +150,7 @@ def _scrub(path: Path) -> list[FileDamage]:
 
 def _verify_copy(path: Path) -> tuple[_Copy | None, str]:
     """Reads the copy of a file from the medium. Returns it, or None and its damage. A missing copy is no damage."""
-    if not _copy_of(path).exists():
+    if not may_exist(_copy_of(path)):
         return None, ""
     packed, error = _read_medium(_copy_of(path))
     copy = _unpack(packed, path)
@@ -163,9 +164,8 @@ def _is_own(path: Path) -> bool:
 
     An operator may keep a secret off this disk by a link or a mount, and a copy would defeat that.
     """
-    try:
-        status = path.lstat()  # `is_file` would hide an I/O error
-    except FileNotFoundError:
+    status = find_status(path, follow_symlinks=False)
+    if status is None:
         return False
     return stat.S_ISREG(status.st_mode) and status.st_dev == path.parent.stat().st_dev
 
@@ -247,7 +247,7 @@ def _read_medium(path: Path) -> tuple[bytes, str]:
 
 
 def _remove(path: Path) -> None:
-    if path.exists():
+    if exists(path):
         path.unlink()
         sync_directory(path.parent)
 
@@ -255,7 +255,7 @@ def _remove(path: Path) -> None:
 @contextmanager
 def _locked(state: Path) -> Iterator[bool]:
     """Keeps a repair from undoing a change by another thread or process. Yields whether there is a mirror."""
-    if not (state / MIRROR).exists():
+    if not exists(state / MIRROR):
         yield False
         return
     fd = os.open(state / MIRROR, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)

@@ -17,6 +17,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import exists, is_dir, is_socket, is_symlink, list_matching
 from cluster.state.directory import ENDPOINT_FILE, FORK_FILE, NODE_FILE, SOCKET, StateDirectory
 from cluster.state.durable_files import (
     create_directory,
@@ -99,7 +100,7 @@ def _check(old: Path, new: Path, *, is_resumed: bool) -> None:
     """Raises ConfigError unless `old` is a node's state directory, and `new` is unused and on no drive."""
     refuse_moved(old)
     record = StateDirectory(old).read_record()
-    if record is None or (old / FORK_FILE).exists():
+    if record is None or exists(old / FORK_FILE):
         raise ConfigError(
             f"no node has finished a start with {old}: name the state directory with --state"
         )
@@ -140,12 +141,12 @@ def _copy_state(old: Path, new: Path) -> None:
 
 
 def _copy(source: Path, target: Path) -> None:
-    if source.is_symlink():  # such as a secret that the operator manages
+    if is_symlink(source):  # such as a secret that the operator manages
         target.symlink_to(source.resolve())
-    elif source.is_dir():
+    elif is_dir(source):
         create_directory(target, 0o700)
         for entry in source.iterdir():
-            if not entry.is_socket():
+            if not is_socket(entry):
                 _copy(entry, target / entry.name)
     else:
         write_private(target, read_mirrored(source))
@@ -154,12 +155,12 @@ def _copy(source: Path, target: Path) -> None:
 
 
 def _list_own_entries(state: Path) -> list[Path]:
-    return [entry for pattern in (*_OWN_ENTRIES, MIRROR) for entry in state.glob(pattern)]
+    return [entry for pattern in (*_OWN_ENTRIES, MIRROR) for entry in list_matching(state, pattern)]
 
 
 def _remove_own_entries(state: Path) -> None:
     for entry in (*_list_own_entries(state), state / SOCKET, state / ENDPOINT_FILE):
-        if entry.is_dir() and not entry.is_symlink():
+        if is_dir(entry) and not is_symlink(entry):
             shutil.rmtree(entry)
         else:
             entry.unlink(missing_ok=True)

@@ -14,6 +14,7 @@ import msgspec
 
 from cluster.admin.api.feed import LostRecord
 from cluster.admin.api.history import HISTORY_PARTS, HistoryPart
+from cluster.base.presence import exists
 from cluster.base.supervision import Emit
 from cluster.node.queries import ProcessQuery
 from ext.audit.log import AuditQueue, encode_line, loss_line
@@ -147,11 +148,11 @@ def begin_history(directory: Path, now: datetime) -> bool:
     Blocking. Raises OSError.
     """
     path = directory / BEGUN_FILE
-    if not path.exists():
+    if not exists(path):
         directory.mkdir(0o700, exist_ok=True)
         path.touch(0o600)
         path.write_bytes(msgspec.json.encode(now))
-    has_crashed = (directory / _RUNNING_FILE).exists()
+    has_crashed = exists(directory / _RUNNING_FILE)
     (directory / _RUNNING_FILE).touch(0o600)
     return has_crashed
 

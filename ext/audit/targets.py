@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 from cluster.base.errors import ConfigError
 from cluster.base.line_writer import end_of_piece
+from cluster.base.presence import is_symlink
 from cluster.base.tls_client import describe_failure, trust_authorities
 from cluster.state.config import Config
 from cluster.state.durable_files import is_disk_error
@@ -125,7 +126,7 @@ class AuditFile:
 
     def _rotate(self, fd: int) -> None:
         """Renames the file and its predecessors, unless another process is doing so or has done so."""
-        if self._path.is_symlink():  # such as /dev/stdout
+        if is_symlink(self._path):  # such as /dev/stdout
             return
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -51,7 +51,7 @@ class ServedFile:
 def console_routes() -> list[BaseRoute]:
     """Reads the files, and returns the routes `/` and `/static/…`. Blocking."""
     files: dict[str, ServedFile] = {}
-    for path in STATIC_DIRECTORY.rglob("*"):
+    for path in STATIC_DIRECTORY.rglob("*"):  # noqa: FS001 - the files of the package
         if path.suffix in _MEDIA_TYPES:
             name = path.relative_to(STATIC_DIRECTORY).as_posix()
             files[name] = ServedFile(path.read_bytes(), _MEDIA_TYPES[path.suffix])

@@ -31,7 +31,7 @@ def manual_route() -> BaseRoute:
     """Returns the route `/docs/…`. Each page is rendered when it is first requested. Blocking."""
     names = {
         path.relative_to(_DOCS).as_posix()
-        for path in _DOCS.rglob("*")
+        for path in _DOCS.rglob("*")  # noqa: FS001 - the files of the package
         if path.suffix in {".md", *_PICTURES}
     }
     loaded: dict[str, ServedFile] = {}

@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives import serialization
 
 from cluster.base.errors import ConfigError
 from cluster.base.memory_files import memory_file
+from cluster.base.presence import is_visible
 from cluster.state.pem_files import read_pem
 
 # The names in a directory of certificates are those of MinIO.
@@ -57,11 +58,11 @@ def find_domain_files(certificate: Path) -> list[CertificateFiles]:
     if certificate.name != CERTIFICATE_NAME:
         return []
     # Kubernetes keeps a mounted secret in hidden directories.
-    subdirectories = sorted(certificate.parent.glob("[!.]*"))
+    subdirectories = sorted(certificate.parent.glob("[!.]*"))  # noqa: FS001 - clients refuse the default one
     return [
         CertificateFiles(path / CERTIFICATE_NAME, path / KEY_NAME)
         for path in subdirectories
-        if path.name != AUTHORITIES_NAME and os.access(path / CERTIFICATE_NAME, os.F_OK)
+        if path.name != AUTHORITIES_NAME and is_visible(path / CERTIFICATE_NAME)
     ]
 
 

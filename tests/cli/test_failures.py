@@ -1,9 +1,11 @@
 """A node that cannot start says why in one line, and ends with the status of that error."""
 
 import pytest
+from click.testing import CliRunner
 
 from cli import exits
 from cli.exits import exit_on_error
+from cli.main import main
 from cluster.base.errors import ConfigError, CorruptError, StorageFullError, UnavailableError
 from cluster.topology.agreement import LayoutConflictError
 
@@ -29,3 +31,10 @@ def test_an_error_in_an_exception_group_keeps_its_exit_status(error, status, cap
 def test_a_bug_keeps_its_traceback():
     with pytest.raises(KeyError), exit_on_error():
         raise KeyError("a bug")
+
+
+def test_a_command_reports_a_directory_that_it_cannot_examine(tmp_path):
+    (tmp_path / "loop").symlink_to("loop")
+    result = CliRunner().invoke(main, ["drive", "readmit", "--all", f"--state={tmp_path}/loop"])
+    assert result.exit_code == exits.FAILED
+    assert "Too many levels of symbolic links" in result.stderr

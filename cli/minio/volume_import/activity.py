@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import may_exist
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 
@@ -26,7 +27,7 @@ def may_have_files(volumes: Sequence[Path]) -> bool:
     """Returns False if all disks answer, and none has anything of MinIO's left to import or to remove."""
     names = MINIO_DIRECTORY, DISCARDED_DIRECTORY
     has_files = call_for_directories(
-        lambda volume: any(os.access(volume / name, os.F_OK) for name in names), volumes
+        lambda volume: any(may_exist(volume / name) for name in names), volumes
     )
     return any(has_files.get(volume, True) for volume in volumes)
 

@@ -199,10 +199,10 @@ def _names(drive: Path, path: str) -> Iterator[tuple[str, FileKind, str]]:
         os.scandir(directory) as entries,
     ):
         for entry in entries:
-            if entry.is_dir(follow_symlinks=False):
+            if entry.is_dir(follow_symlinks=False):  # noqa: FS001 - a DirEntry raises errors
                 yield key_of_path(entry.name), FileKind.DIRECTORY, entry.name
             else:
-                is_file = entry.is_file(follow_symlinks=False)
+                is_file = entry.is_file(follow_symlinks=False)  # noqa: FS001 - likewise
                 yield entry.name, FileKind.FILE if is_file else FileKind.UNREADABLE, entry.name
 
 

@@ -1,6 +1,5 @@
 """Recognizes MinIO's drives, and checks that enough of them are there."""
 
-import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated
@@ -13,6 +12,7 @@ from cli.minio.volume_reader.file_mode import FileVolume
 from cli.minio.volume_reader.files import read_regular
 from cli.minio.volume_reader.gaps import GAP_FORMAT, THROUGH_MINIO, GapError, as_gap
 from cluster.base.errors import ConfigError
+from cluster.base.presence import exists, may_exist
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 
 _FORMAT_FILE = f"{MINIO_DIRECTORY}/format.json"
@@ -105,7 +105,9 @@ def _open_erasure_volume(formats: Mapping[Path, _Format], problems: Sequence[str
 
 
 def _read_format(path: Path) -> _Format:
-    text = read_regular(path, _FORMAT_FILE) if os.path.lexists(path) else None
+    with as_gap():
+        is_present = exists(path, follow_symlinks=False)
+    text = read_regular(path, _FORMAT_FILE) if is_present else None
     if text is None:
         raise GapError("This file is missing. Name the directories that `minio server` was given.")
     with as_gap("This file is damaged. Restore it from a backup."):
@@ -125,9 +127,7 @@ def _set_of(ids: Sequence[str], drives: Mapping[str, Path]) -> ErasureSet:
         drives[drive_id]: position for position, drive_id in enumerate(ids) if drive_id in drives
     }
     marker = f"{MINIO_DIRECTORY}/buckets/.healing.bin"
-    return ErasureSet(
-        len(ids), positions, [path for path in positions if os.path.lexists(path / marker)]
-    )
+    return ErasureSet(len(ids), positions, [path for path in positions if may_exist(path / marker)])
 
 
 def _count_pools(volume: Volume) -> int:

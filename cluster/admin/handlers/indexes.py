@@ -24,6 +24,7 @@ from cluster.admin.known_drives import find_known_drive, known_drives
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId
+from cluster.base.presence import is_dir
 from cluster.drives.drive import ANSWERING, DriveState, IndexStatus
 from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.file_system.directory_calls import call_for_directories
@@ -191,7 +192,7 @@ def _measure_directories(node: Node, request: _Request) -> list[IndexStatus]:
         if any(map(path.is_relative_to, only_directories(node.plan.directories))):
             raise ConfigError(f"{path} is within a drive: choose a separate directory")
         with suppress(OSError):
-            if path.is_dir() and os.access(path, os.W_OK):
+            if is_dir(path) and os.access(path, os.W_OK):
                 return IndexStatus(str(path), files.disk_id(path), *files.free_bytes(path))
         raise ConfigError(f"{path} is not a writable directory: mount its disk, and create it")
 

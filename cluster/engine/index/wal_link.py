@@ -13,24 +13,26 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
+from cluster.base.presence import exists, has_content
+
 
 def restore_log(index: Path) -> None:
     """Restores a deleted log from its hard link. It must be called before any connection is opened."""
     log, kept = _names(index)
-    if index.exists() and kept.exists() and not (log.exists() and log.stat().st_size):
+    if exists(index) and exists(kept) and not has_content(log):
         log.unlink(missing_ok=True)
         os.link(kept, log)
 
 
 def find_log(index: Path) -> Path | None:
     """Returns the path of the non-empty log under either of its names, or None. It modifies nothing."""
-    return next((path for path in _names(index) if path.exists() and path.stat().st_size), None)
+    return next(filter(has_content, _names(index)), None)
 
 
 def keep_log(index: Path) -> None:
     """Creates the hard link to the log of an open index."""
     log, kept = _names(index)
-    if kept.exists() and kept.samefile(log):
+    if exists(kept) and kept.samefile(log):
         return
     kept.unlink(missing_ok=True)
     with suppress(OSError):  # the file system may not support hard links

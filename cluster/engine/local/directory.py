@@ -13,6 +13,7 @@ from pathlib import Path
 import apsw
 
 from cluster.base.ids import ClusterId, DriveId, RowKey
+from cluster.base.presence import exists
 from cluster.engine.index.check import IndexCheck
 from cluster.engine.index.group_commit import COMMIT_SEQ, ROLLBACK
 from cluster.engine.index.incarnations import INCARNATIONS
@@ -528,5 +529,5 @@ def _tidy(root: Path) -> None:
 def _evict_log(root: Path, files: FileOps) -> None:
     """Drops the log from the page cache, which after a failed fsync may hold commits that the disk lacks."""
     for log in (root / f"{INDEX_FILE}-wal", root / f"{INDEX_FILE}-log"):
-        if log.exists():
+        if exists(log):
             files.evict(log)

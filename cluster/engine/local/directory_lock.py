@@ -7,6 +7,7 @@ from pathlib import Path
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
+from cluster.base.presence import exists
 from cluster.drives.drive import DriveState
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.format import inspect_directory
@@ -99,8 +100,14 @@ class DirectoryGuard:
             )
         if inspected.format.drive != self._drive:
             return DriveState.WRONG, f"{self._root} holds a different drive"
+        try:
+            is_whole = exists(self._root / INDEX_FILE) and not find_missing_directories(self._root)
+        except OSError as error:
+            if is_shortage(error):
+                raise
+            return DriveState.FAULTY, f"{error.filename} cannot be read ({error.strerror})"
         # The next open recreates the shard directories and determines what happened to the index.
-        if not (self._root / INDEX_FILE).exists() or find_missing_directories(self._root):
+        if not is_whole:
             return DriveState.MISSING, f"{self._root} has lost its index or a directory for shards"
         self._changed_ns = stat.st_ctime_ns
         return None

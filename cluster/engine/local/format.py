@@ -13,6 +13,7 @@ import msgspec
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.base.presence import exists
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.kinds.lookup import find_drive_kind
 from cluster.engine.os_errors import is_shortage
@@ -257,7 +258,7 @@ def write_format(root: DriveLocation, form: Format, files: FileOps) -> None:
         except ConfigError as error:
             raise OSError(f"{root} cannot be used: {error}") from error
         return
-    is_new = not any((root / name).exists() for name in COPIES)
+    is_new = not any(exists(root / name) for name in COPIES)
     for name in COPIES:
         scratch = root / f"{name}.new"
         scratch.unlink(missing_ok=True)

@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import exists
 from cluster.engine.local.file_system.file_ops import kernel_id
 from cluster.engine.local.file_system.mount_table import find_mount, read_mounts
 from cluster.engine.os_errors import ErrorClass, classify_error
@@ -136,7 +137,7 @@ def _has_open(owner: _Owner, fd: int) -> bool:
     So a random challenge is written to the file, and is looked for through the owner's descriptor.
     """
     # A new namespace may have the number of a former one, and this process the PID of the owner.
-    if owner.namespace != _name_namespace() or Path(f"/proc/self/task/{owner.pid}").exists():
+    if owner.namespace != _name_namespace() or exists(Path(f"/proc/self/task/{owner.pid}")):
         return False
     theirs = Path(f"/proc/{owner.pid}/fd/{owner.fd}")
     if theirs.readlink().name != LOCK_FILE or not stat.S_ISREG(theirs.stat().st_mode):

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 
+from cluster.base.presence import exists, is_visible, list_matching
 from cluster.engine.local.opened_mark import OPENED_FILE
 from cluster.state.durable_files import is_disk_error, write_private
 
@@ -81,13 +82,16 @@ def list_hardware_addresses(system_root: Path = Path("/")) -> tuple[str, ...]:
     A container gets none, because it may be given new ones at each start, or run on any machine of a pool. The test
     for a whole machine is that of sd_booted(3).
     """
-    if not (system_root / "run/systemd/system").is_dir():
+    if not is_visible(system_root / "run/systemd/system"):
         return ()
     addresses = set()
-    for adapter in system_root.glob("sys/class/net/*"):
+    adapters = []
+    with suppress(PermissionError):  # a service may be shut out of /sys
+        adapters = list_matching(system_root / "sys/class/net")
+    for adapter in adapters:
         with suppress(OSError):  # it was just removed, or is no adapter
             kind = (adapter / "addr_assign_type").read_text().strip()
-            if kind == _PERMANENT and (adapter / "device").exists():
+            if kind == _PERMANENT and exists(adapter / "device"):
                 addresses.add((adapter / "address").read_text().strip())
     return tuple(sorted(addresses))
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import NodeId
+from cluster.base.presence import exists
 from cluster.base.runtime import Runtime
 from cluster.engine.local.format import COPIES
 from cluster.layout.document import Layout
@@ -48,7 +49,7 @@ async def copy_node_key(identity: PeerIdentity, roots: Sequence[Path], runtime: 
     )
 
     def write(root: Path) -> None:
-        if not (root / COPIES[0]).exists():  # the disk is not mounted
+        if not exists(root / COPIES[0]):  # the disk is not mounted
             return
         held = _read_copy(secret, root)
         if held == key:
@@ -77,7 +78,7 @@ async def restore_node_key(
         return  # a later step of startup reports the problem
     pinned = entry.pinned_key(fingerprint(authority.certificate))
     path = state.path / CERTIFICATE_KEY_FILE
-    present = await runtime.offload(lambda: read_private(path) if path.exists() else b"")
+    present = await runtime.offload(lambda: read_private(path) if exists(path) else b"")
     if not pinned or _has_fingerprint(present, pinned):
         return
     secret = derive_members_secret(authority.key)

@@ -7,6 +7,7 @@ import msgspec
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, NodeId
+from cluster.base.presence import exists
 from cluster.state.authority_files import list_trusted
 from cluster.state.directory import (
     AUTHORITY_FILE,
@@ -44,7 +45,7 @@ class PeerIdentity(msgspec.Struct, frozen=True):
 def read_key(state: Path) -> bytes:
     """Reads the node's private key. A missing or damaged key is replaced; a member calls `restore_node_key` first."""
     path = state / CERTIFICATE_KEY_FILE
-    if path.exists():
+    if exists(path):
         with suppress(IdentityError):
             key = read_private(path)
             make_request(key)
@@ -60,7 +61,7 @@ def read_identity(state: Path) -> PeerIdentity | None:
     Returns None if the certificate, its key or the authority is missing or damaged: see `recover_identity`.
     """
     files = state / CERTIFICATE_FILE, state / CERTIFICATE_KEY_FILE
-    authority = read_authority(state) if all(file.exists() for file in files) else None
+    authority = read_authority(state) if all(exists(file) for file in files) else None
     if authority is None or not authority.is_intact:
         return None
     certificate, key = map(read_private, files)

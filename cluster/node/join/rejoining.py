@@ -12,6 +12,7 @@ import msgspec
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
+from cluster.base.presence import exists
 from cluster.drive_lifecycle.recorded_paths import list_locations
 from cluster.node.join.tokens import TokenError, decode_token
 from cluster.node.preparation import are_drives_unused
@@ -37,7 +38,7 @@ def prepare_rejoin(
     """
     seen = state.path / LAST_TOKEN_FILE
     digest = hashlib.sha256(token.encode()).hexdigest().encode()
-    if not token or (seen.exists() and read_mirrored(seen) == digest):
+    if not token or (exists(seen) and read_mirrored(seen) == digest):
         return None
     record = state.read_record()
     rejoins = None

@@ -8,6 +8,7 @@ import attrs
 
 from cluster.base.errors import ConfigError
 from cluster.base.memory_files import create_memory_file
+from cluster.base.presence import exists, is_file, list_matching
 from cluster.state.pem_files import read_authorities
 from ext.minio.launch.variables import MinioSettingUnused
 from s3.http.certificate_files import (
@@ -29,17 +30,16 @@ class Certificates:
 
 def read_certs_dir(directory: Path, *, is_named: bool) -> Certificates:
     """Reads the directory, which need not exist. `is_named` is false for the default one. Raises ConfigError."""
-    if not is_named and not os.access(directory, os.F_OK):
-        return Certificates(settings={}, authorities=b"", unused=[])
     try:
         certificate = directory / CERTIFICATE_NAME
         key = directory / KEY_NAME
-        has_certificate = certificate.exists()
-        has_key = key.exists()
-        files = [path for path in sorted(directory.glob(f"{AUTHORITIES_NAME}/*")) if path.is_file()]
+        has_certificate = exists(certificate)
+        has_key = exists(key)
+        files = [path for path in list_matching(directory / AUTHORITIES_NAME) if is_file(path)]
     except OSError as error:
         raise ConfigError(
-            f"the certificates cannot be read: {error.filename}: {error.strerror}"
+            f"the certificates cannot be read: {error.filename}: {error.strerror}. Let this user read them, or "
+            "name another directory with --certs-dir"
         ) from error
     if has_certificate != has_key:
         raise ConfigError(

@@ -4,11 +4,11 @@ A variable that only tunes MinIO, or that enables a further way in, is merely na
 Source: the variables of MinIO RELEASE.2025-01-20, and a few of earlier releases.
 """
 
-import os
 import re
 from collections.abc import Mapping
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import is_visible
 from ext.minio.launch.root_user import secret_paths
 from ext.minio.launch.variables import OFF_VALUES, ON_VALUES
 
@@ -66,7 +66,7 @@ def refuse_restrictions(environment: Mapping[str, str]) -> None:
     """Raises ConfigError with the name of each restriction that would not be in force, and what to do instead."""
     restrictions = find_restrictions(environment)
     for key_file in secret_paths(environment.get(_KEY_FILE) or _DEFAULT_KEY_FILE):
-        if os.access(key_file, os.F_OK):
+        if is_visible(key_file):
             restrictions[f"{_KEY_FILE} (the secret {key_file})"] = _KEY_ADVICE
     if restrictions:
         details = "".join(f". {name}: {advice}" for name, advice in sorted(restrictions.items()))

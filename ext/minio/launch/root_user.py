@@ -1,11 +1,11 @@
 """Finds the root key pair among the variables and secret files that MinIO's image reads. It blocks."""
 
-import os
 import stat
 from pathlib import Path
 
 import msgspec
 
+from cluster.base.presence import may_exist
 from cluster.state.secrets import ALLOW_WELL_KNOWN, read_root_key_pair
 from ext.minio.environment import root_key_variables
 from ext.minio.launch.variables import Variables
@@ -75,7 +75,8 @@ def _take_variables(variables: Variables) -> tuple[tuple[str, str], dict[str, st
         f"{name}_FILE": str(_SECRETS / file)
         for name, file in zip(ROOT_NAMES, _DEFAULT_FILES, strict=True)
     }
-    return ROOT_NAMES, files if all(os.access(path, os.F_OK) for path in files.values()) else {}
+    # Files that cannot be reached are reported by their reader, because the default password must not replace them.
+    return ROOT_NAMES, files if all(may_exist(Path(path)) for path in files.values()) else {}
 
 
 def _take_variable(variables: Variables, name: str) -> dict[str, str]:

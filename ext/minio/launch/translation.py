@@ -1,6 +1,5 @@
 """Puts together what a node needs in order to stand in for `minio server`. It blocks."""
 
-import os
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -9,6 +8,7 @@ from typing import Any
 import attrs
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import exists, is_visible
 from cluster.state.config import Config, load_config
 from cluster.state.secrets import read_root_key_pair
 from ext.api import Extension
@@ -126,7 +126,7 @@ def _find_volumes(line: CommandLine, variables: Variables) -> Sequence[str]:
         )
     if volumes := line.volumes or variables.take("MINIO_VOLUMES", "MINIO_DATA_DIR").split():
         return volumes
-    return ["/bitnami/minio/data" if os.access("/bitnami", os.F_OK) else "/data"]
+    return ["/bitnami/minio/data" if is_visible(Path("/bitnami")) else "/data"]
 
 
 def _find_certificates(
@@ -136,13 +136,25 @@ def _find_certificates(
     has_scheme = variables.take("MINIO_SCHEME").lower() == "https"
     named = line.certs_dir or ("/certs" if has_scheme else "")
     default = home / ".minio/certs"
-    certificates = read_certs_dir(Path(named) if named else default, is_named=bool(named))
+    if named or not _is_foreign(home):
+        certificates = read_certs_dir(Path(named) if named else default, is_named=bool(named))
+    else:
+        certificates = Certificates(settings={}, authorities=b"", unused=[])
     needs_tls = has_scheme or any(volume.startswith("https://") for volume in volumes)
     if needs_tls and not (certificates.settings or config.tls_certificate):
         raise ConfigError(
             f"MINIO_SCHEME or a drive's URL asks for HTTPS: put public.crt and private.key into {named or default}"
         )
     return certificates
+
+
+def _is_foreign(home: Path) -> bool:
+    """Returns whether this user may not enter the home directory, as when a service has inherited that of root."""
+    try:
+        exists(home / ".minio")
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return False
 
 
 def _translate_settings(line: CommandLine, variables: Variables, config: Config) -> dict[str, Any]:

@@ -1,6 +1,5 @@
 """Finds this node's volumes among MinIO's arguments, and looks at what they hold. Everything here blocks."""
 
-import os
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
@@ -12,6 +11,7 @@ import attrs
 import msgspec
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import exists, is_visible
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.state.config import expand_range
@@ -117,8 +117,8 @@ def _is_own_address(host: str) -> bool:
 
 
 def has_minio_files(volume: Path) -> bool:
-    """Returns whether MinIO has used the volume."""
-    return os.access(volume / MINIO_DIRECTORY, os.F_OK)
+    """Returns whether the volume can be read, and MinIO has used it."""
+    return is_visible(volume / MINIO_DIRECTORY)
 
 
 def refuse_within_buckets(paths: Sequence[str], volumes: Sequence[Path]) -> None:
@@ -155,7 +155,7 @@ def inspect_bucket_directories(
         with suppress(S3Error, OSError):
             check_bucket_name(entry.name)
             has_files = any(not child.name.startswith(".") for child in entry.iterdir())
-            is_known = os.access(entry.parent / MINIO_DIRECTORY / "buckets" / entry.name, os.F_OK)
+            is_known = exists(entry.parent / MINIO_DIRECTORY / "buckets" / entry.name)
             if is_known or (has_files and has_minio_files(entry.parent)):
                 continue  # it is imported, and stays deleted if a client deletes it
             names.append(entry.name)

@@ -97,3 +97,17 @@ def test_a_damaged_file_is_not_used_as_the_root_secret(tmp_path, byte):
         read_root_key_pair(
             {"STORECTL_ROOT_ACCESS_KEY": "ann", "STORECTL_ROOT_SECRET_KEY_FILE": str(file)}
         )
+
+
+def test_a_master_key_that_cannot_be_examined_is_not_overwritten(state):
+    state.key_path.unlink()
+    state.key_path.symlink_to(state.key_path)  # an error that root gets, too
+    with pytest.raises(OSError, match="Too many levels"):
+        state.write_key(OTHER)
+    assert state.key_path.is_symlink()
+
+
+def test_keys_are_not_reported_as_erased_if_the_directory_cannot_be_listed(tmp_path):
+    (tmp_path / "loop").symlink_to("loop")
+    with pytest.raises(OSError, match="Too many levels"):
+        StateDirectory(tmp_path / "loop").erase_keys([identify_key(KEY)])

@@ -4,6 +4,7 @@ import ssl
 
 import pytest
 
+from cluster.base.errors import ConfigError
 from ext.minio.launch.certificates import read_certs_dir
 from ext.minio.launch.root_user import translate_root
 from ext.minio.launch.variables import Variables
@@ -48,3 +49,13 @@ def test_a_damaged_authority_is_named_and_the_others_are_trusted(tmp_path):
     assert [event.name for event in certificates.unused] == [str(tmp_path / "CAs/damaged.crt")]
     context = ssl.create_default_context(cadata=certificates.authorities.decode())
     assert context.cert_store_stats()["x509"] == 1
+
+
+@pytest.mark.parametrize("name", ["", "public.crt", "CAs"])
+@pytest.mark.parametrize("is_named", [False, True])
+def test_certificates_that_cannot_be_reached_do_not_turn_https_off(tmp_path, name, is_named):
+    looping = tmp_path / "certs" / name
+    looping.parent.mkdir(exist_ok=True)
+    looping.symlink_to(looping)
+    with pytest.raises(ConfigError, match="the certificates cannot be read"):
+        read_certs_dir(tmp_path / "certs", is_named=is_named)

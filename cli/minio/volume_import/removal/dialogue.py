@@ -17,8 +17,9 @@ from cli.output.console import paragraph
 from cli.output.text import format_size, plural
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
+from cluster.base.presence import exists
 from cluster.objects.import_state import ImportPhase
-from ext.minio.launch.volumes import MINIO_DIRECTORY, has_minio_files
+from ext.minio.launch.volumes import MINIO_DIRECTORY
 
 _POLL_SECONDS = 0.25
 _POLLS_PER_LINE = 40
@@ -64,7 +65,7 @@ def remove_minio_files(
         paragraph(f"The removal was confirmed earlier: {status.progress}.")
         return
     _follow(state, lambda status: status.phase is ImportPhase.ENDED)
-    if left := next(filter(has_minio_files, volumes), None):
+    if left := next((path for path in volumes if exists(path / MINIO_DIRECTORY)), None):
         raise OSError(
             f"the move has ended, but {left} still has MinIO's files, because it was absent or copied meanwhile. Once "
             f"all objects can be read, delete {MINIO_DIRECTORY} and the directories of the buckets there"

@@ -17,8 +17,9 @@ from cli.minio.volume_reader.base import Volume, VolumeKey
 from cli.minio.volume_reader.file_mode import FileVolume
 from cli.minio.volume_reader.files import open_below, path_of_key
 from cli.minio.volume_reader.gaps import GapError
+from cluster.base.presence import exists
 from cluster.state.durable_files import sync_directory
-from ext.minio.launch.volumes import MINIO_DIRECTORY, has_minio_files
+from ext.minio.launch.volumes import MINIO_DIRECTORY
 
 _DATA_DIRECTORY = re.compile(r"[0-9a-f-]{36}")
 _PART_FILE = re.compile(r"part\.[0-9]+(\.meta)?")
@@ -94,7 +95,7 @@ def remove_empty_buckets(volume: Volume) -> None:
     for drive in volume.drives:
         for name in names:
             with suppress(OSError):  # it holds something else, or is a mount point
-                for _, directories, _, parent in os.fwalk(drive / name, topdown=False):
+                for _, directories, _, parent in os.fwalk(drive / name, topdown=False):  # noqa: FS001 - rmdir decides
                     for directory in directories:
                         with _if_there():
                             os.rmdir(directory, dir_fd=parent)
@@ -104,9 +105,10 @@ def remove_empty_buckets(volume: Volume) -> None:
 
 def discard_own_directories(paths: Sequence[Path]) -> None:
     """Durably renames MinIO's own directory in each volume, after which they are no longer MinIO's. Raises OSError."""
-    for path in filter(has_minio_files, paths):
-        (path / MINIO_DIRECTORY).rename(path / DISCARDED_DIRECTORY)
-        sync_directory(path)
+    for path in paths:
+        if exists(path / MINIO_DIRECTORY):
+            (path / MINIO_DIRECTORY).rename(path / DISCARDED_DIRECTORY)
+            sync_directory(path)
 
 
 def remove_discarded(paths: Sequence[Path]) -> None:

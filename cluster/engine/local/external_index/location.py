@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 
+from cluster.base.presence import is_symlink
 from cluster.drives.drive import DriveError
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.file_system.file_ops import FileOps
@@ -41,7 +42,7 @@ _decoder = msgspec.json.Decoder(_Owner)
 
 def has_external_index(root: Path) -> bool:
     """Returns whether the drive at `root` has its index elsewhere. Raises OSError."""
-    return (root / INDEX_FILE).is_symlink()
+    return is_symlink(root / INDEX_FILE)
 
 
 def find_index(root: Path, directories: Sequence[Path] = ()) -> Path:

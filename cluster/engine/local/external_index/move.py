@@ -16,6 +16,7 @@ import crc32c
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
+from cluster.base.presence import exists, list_matching
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.engine.index.wal_link import find_log
 from cluster.engine.local.directory_lock import DriveLock
@@ -71,7 +72,7 @@ def move_index(
     if old != root:
         _remove(old)
     if root in {old, new}:  # the empty log, or the notes
-        for path in (*root.glob(f"{INDEX_FILE}-*"), root / BALLAST_FILE):
+        for path in (*list_matching(root, f"{INDEX_FILE}-*"), root / BALLAST_FILE):
             files.unlink(path)
 
 
@@ -83,13 +84,13 @@ def remove_unused(root: Path, drive: DriveId, directories: Sequence[Path], used:
 
     def find(directory: Path) -> list[Path]:
         with suppress(OSError):
-            places = directory.glob(f"{name_place(directory, drive, b'').name}*")
+            places = list_matching(directory, f"{name_place(directory, drive, b'').name}*")
             return [place for place in places if place.name != used.name]
         return []
 
     def remove(place: Path) -> None:
         with suppress(OSError, ConfigError):
-            if is_owner(root, place) or not (place / INDEX_FILE).exists():
+            if is_owner(root, place) or not exists(place / INDEX_FILE):
                 DriveLock(place).release()
                 _remove(place)
 

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from cluster.base.presence import exists, is_visible, list_matching
 from cluster.engine.local.file_system.mount_table import Mount, find_mount, read_mounts
 
 _BLOCK_DEVICES = Path("/sys/dev/block")
@@ -39,7 +40,7 @@ def is_rotational(path: Path) -> bool:
     """Returns whether a path is known to be on a hard disk. Many virtual disks claim to be one."""
     with suppress(OSError):
         name = name_device(path)
-        has_device_file = name and Path(name).exists()  # a container may lack it
+        has_device_file = name and is_visible(Path(name))  # a container may lack it
         disk = find_disk(Path(name).stat().st_rdev if has_device_file else path.stat().st_dev)
         flag = _BLOCK_DEVICES / f"{os.major(disk)}:{os.minor(disk)}/queue/rotational"
         return flag.read_text().strip() == "1"
@@ -48,7 +49,7 @@ def is_rotational(path: Path) -> bool:
 
 def _descend(entry: Path) -> Path:
     """Follows a device's directory in /sys down to its disk. It stops at a device that spans several disks."""
-    if (entry / "partition").exists():
+    if exists(entry / "partition"):
         return _descend(entry.parent)
-    below = {_descend(link.resolve()) for link in entry.glob("slaves/*")}
+    below = {_descend(link.resolve()) for link in list_matching(entry / "slaves")}
     return below.pop() if len(below) == 1 else entry

@@ -10,6 +10,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from cluster.base.presence import exists
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.file_system.file_ops import make_private
 from cluster.engine.local.notes import read_note, write_note
@@ -22,7 +23,7 @@ ORIGIN_NOTE = f"{INDEX_FILE}-origin"
 
 def is_index_copied(root: Path, place: Path) -> bool:
     """Returns whether the closed drive at `root`, or its index in `place`, was copied since `record_origin`."""
-    if not (root / OPENED_FILE).exists():
+    if not exists(root / OPENED_FILE):
         return False
     recorded = read_note(root, ORIGIN_NOTE).split()
     present = _observe(root, place)

@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from cluster.base.ids import DriveId
+from cluster.base.presence import list_matching
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.external_index.location import has_external_index
 from cluster.engine.local.external_index.move import remove_unused
@@ -20,7 +21,7 @@ FORMER_INDEXES = "former-index"  # it has a directory for each former drive, nam
 def retire_index(root: Path, drive: DriveId, files: FileOps) -> None:
     """Durably moves the index of a locked drive out of the way, or deletes it if the disk is full. Raises OSError."""
     place = root / FORMER_INDEXES / drive.hex()
-    paths = sorted(root.glob(f"{INDEX_FILE}*"))
+    paths = list_matching(root, f"{INDEX_FILE}*")
     try:
         place.parent.mkdir(0o700, exist_ok=True)
         place.mkdir(0o700, exist_ok=True)
@@ -40,7 +41,7 @@ def retire_index(root: Path, drive: DriveId, files: FileOps) -> None:
 def find_former_indexes(root: Path) -> dict[DriveId, Path]:
     """Returns the directories of the old indexes in a drive, as far as they can be listed."""
     with suppress(OSError):
-        places = (root / FORMER_INDEXES).glob("[0-9a-f]" * 32)
+        places = list_matching(root / FORMER_INDEXES, "[0-9a-f]" * 32)
         return {DriveId(bytes.fromhex(place.name)): place for place in places}
     return {}
 

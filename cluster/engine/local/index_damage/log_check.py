@@ -11,6 +11,7 @@ from pathlib import Path
 
 import apsw
 
+from cluster.base.presence import exists
 from cluster.engine.index.file_format.btree import decode_columns, parse_node
 from cluster.engine.index.file_format.log_frames import (
     FRAME_BYTES,
@@ -120,7 +121,7 @@ def _prepare_log(index: Path, files: FileOps, checkpointed: int, last_commit: in
 
     `checkpointed` is the last commit in the database file. If the whole disk fails, this raises OSError.
     """
-    path = find_log(index) if index.exists() else None
+    path = find_log(index) if exists(index) else None
     if path is None:
         return
     log = StoredLog(path, files)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import apsw
 
+from cluster.base.presence import exists
 from cluster.engine.index.check import TREES, IndexCheck, TreeKey
 from cluster.engine.index.sqlite import PAGE_BYTES
 from cluster.engine.local.file_system.file_ops import FileOps
@@ -27,7 +28,7 @@ def reloaded_from_disk(index: Path, files: FileOps) -> Iterator[None]:
     SQLite reports an unreadable page as corruption, although the fault may pass. So if the block fails in that way
     after this read has failed, the error of the read is raised instead.
     """
-    unreadable = _read_back(index, files) if index.exists() else None
+    unreadable = _read_back(index, files) if exists(index) else None
     try:
         yield
     except apsw.Error as error:

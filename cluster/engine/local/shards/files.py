@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DataId
+from cluster.base.presence import exists
 from cluster.drives.drive import Blob, ShardCorruptError, ShardMissingError
 from cluster.engine.local.file_system.file_ops import FileOps, make_direct_buffer
 from cluster.engine.local.medium import is_bad_sector, is_medium_error
@@ -82,7 +83,7 @@ def make_directories(root: Path, files: FileOps) -> None:
 def set_aside(root: Path, shards: Sequence[tuple[DataId, int]], files: FileOps) -> None:
     """Durably moves the files of shards to the directory `damaged`, which only operators use. Raises OSError."""
     paths = [shard_path(root, data_id, position) for data_id, position in set(shards)]
-    existing = [path for path in paths if path.exists()]
+    existing = [path for path in paths if exists(path)]
     if not existing:
         return
     (root / SET_ASIDE).mkdir(exist_ok=True)

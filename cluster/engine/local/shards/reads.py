@@ -2,9 +2,11 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from cluster.base.ids import ClusterId, DataId
+from cluster.base.presence import exists
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import DriveError, ShardCorruptError, ShardMissingError
 from cluster.engine.index.rows import IndexReads, ShardRow
@@ -95,7 +97,9 @@ class ShardReads:
     async def has_file(self, data_id: DataId, position: int) -> bool:
         """Returns whether a shard has a file that no bad sector hides. Raises DriveError."""
         try:
-            return await self._threads.run(shard_path(self._root, data_id, position).exists)
+            return await self._threads.run(
+                partial(exists, shard_path(self._root, data_id, position))
+            )
         except OSError as error:
             if is_medium_error(error):
                 return False

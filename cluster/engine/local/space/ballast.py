@@ -6,6 +6,7 @@ from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 
+from cluster.base.presence import exists, is_mount
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.file_system.file_ops import FileOps
 
@@ -21,7 +22,7 @@ def ballast_bytes(roots: Iterable[Path]) -> int:
         """Returns the device of a mount point, None for another directory, and nothing for a missing one."""
         with suppress(OSError):
             device = root.stat().st_dev
-            return [device if os.path.ismount(root) else None]
+            return [device if is_mount(root) else None]
         return []
 
     devices = list(chain.from_iterable(call_for_directories(find_device, roots).values()))
@@ -43,7 +44,7 @@ class Ballast:
         """Creates the file if ten times its size is free. A file system without fallocate gets no ballast."""
         total, free = self._files.free_bytes(self._root)
         size = min(self._wanted, total // 100)
-        is_wanted = size >= 4096 and not self._path.exists()
+        is_wanted = size >= 4096 and not exists(self._path)
         self.is_released = is_wanted and free < 10 * size
         if not is_wanted or self.is_released:
             return

@@ -68,3 +68,9 @@ def test_the_guard_notices_another_directory_in_its_place(formed, tmp_path):
     (tmp_path / "away").rename(formed[0])
     write_format(formed[0], inspect_directory(formed[1]).format, FILES)
     assert guard.check()[0] is DriveState.WRONG
+
+
+def test_an_index_that_cannot_be_examined_makes_the_drive_faulty_and_not_missing(formed):
+    guard = DirectoryGuard(formed[0], inspect_directory(formed[0]).format.drive)
+    (formed[0] / "meta.db").symlink_to("meta.db")
+    assert guard.check()[0] is DriveState.FAULTY

@@ -8,6 +8,7 @@ import apsw
 import attrs
 
 from cluster.base.ids import DriveId
+from cluster.base.presence import exists, find_status, has_content
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.engine.index.group_commit import COMMIT_SEQ, describe_rollback
 from cluster.engine.index.rows import Batch
@@ -273,15 +274,15 @@ class IndexOpening:
         A new, empty index would otherwise supersede a journal whose fault may pass (I38).
         """
         if (
-            _has_content(self._root / JOURNAL_FILE)
-            and not _has_content(self._place / INDEX_FILE)
+            has_content(self._root / JOURNAL_FILE)
+            and not has_content(self._place / INDEX_FILE)
             and was_opened(self._root, self._drive)
         ):
             raise DamagedIndexError(_ONLY_JOURNAL)
 
     def _refuse_torn_copy(self, *, is_copied: bool) -> None:
         """Raises DamagedIndexError if the index was copied while it was open, and its pages do not fit together."""
-        if not is_copied or not (self._place / INDEX_FILE).exists():
+        if not is_copied or not exists(self._place / INDEX_FILE):
             return
         with self._open() as index:
             try:
@@ -299,7 +300,7 @@ class IndexOpening:
         """Reads what the index says about its commits, and verifies it if it is small. Damage is part of the result."""
         path = self._place / INDEX_FILE
         damage = ""
-        status = path.stat() if path.exists() else None
+        status = find_status(path)
         if status is None or not status.st_size:
             return FoundIndex(exists=False, is_copied=is_copied, damage="it is missing or empty")
         names = COMMIT_SEQ, JOURNALED, "clean", "layout"
@@ -397,13 +398,7 @@ class IndexOpening:
 def _find_last_write(place: Path) -> int:
     """Returns the time in ms at which the index in `place` or its log was last written, or 0 if both are missing."""
     paths = place / INDEX_FILE, place / f"{INDEX_FILE}-wal"
-    return max(
-        (int(path.stat().st_mtime * 1000) for path in paths if _has_content(path)), default=0
-    )
-
-
-def _has_content(path: Path) -> bool:
-    return path.exists() and path.stat().st_size > 0
+    return max((int(path.stat().st_mtime * 1000) for path in paths if has_content(path)), default=0)
 
 
 def _describe(error: Exception) -> str:
