@@ -10,12 +10,14 @@ from cluster.access.records import (
     ROLES,
     Account,
     Details,
+    RegistryEntries,
     Role,
     account_name,
     check_name,
+    document_name,
     role_name,
 )
-from cluster.access.registers import list_records
+from cluster.access.registers import list_names, list_records, read_version_ballot
 from cluster.base.ids import DEFAULT_ACCOUNT
 
 
@@ -93,4 +95,27 @@ class Roles:
 
     async def remove(self, name: str) -> None:
         """Removes a role, which ends its sessions. Raises NotFoundError."""
+        await self._editor.read(role_name(name), Role)
+        mark = _removal_mark(name)
+        await self._editor.put(document_name(mark), RegistryEntries, lambda _: mark)
         await self._editor.remove(role_name(name), Role)
+
+    async def has_had(self, name: str) -> bool:
+        """Returns whether a role has this name, or has had it."""
+        # In this order, a concurrent removal cannot hide both.
+        for register in role_name(name), document_name(_removal_mark(name)):
+            if await read_version_ballot(self._editor.registers, register) is not None:
+                return True
+        return False
+
+    async def has_had_any(self) -> bool:
+        """Returns whether the store has a role, or has had one."""
+        for prefix in ROLES, document_name(_removal_mark("")):
+            if await list_names(self._editor.registers, prefix, limit=1):
+                return True
+        return False
+
+
+def _removal_mark(name: str) -> RegistryEntries:
+    """Returns the record that outlasts a role. It is an empty registry, because every release preserves those."""
+    return RegistryEntries(f"removed-role/{name}")

@@ -53,7 +53,7 @@ class NodeSessionIssuer:
             )
             if session is not None:
                 return _issued(session)
-            await self._roles.require_placeholder(role, policy)
+            await self._roles.require_placeholder(role, is_deliberate=bool(policy))
             _refuse_denied(parent, ASSUME_ROLE, role)
             return _issued(self._authenticator.derive(parent, seconds=seconds, policy=policy))
 
@@ -71,8 +71,8 @@ class NodeSessionIssuer:
             )
             if session is not None:
                 return _issued(session)
-            if name != provider.name:
-                await self._roles.require_placeholder(role, policy)
+            is_deliberate = bool(policy) or name == provider.name
+            await self._roles.require_placeholder(role, is_deliberate=is_deliberate)
             credential = await self._authenticator.start_session(
                 await self._web.origin_of(provider, claims),
                 kind="derived",
@@ -93,8 +93,8 @@ class NodeSessionIssuer:
         except AdminError as error:
             code, status = _LDAP_ERRORS.get(error.status, ("ServiceUnavailable", 503))
             raise StsError(code, str(error), status) from error
-        await self._roles.require_placeholder(role, policy)
         with _translate_errors():
+            await self._roles.require_placeholder(role, is_deliberate=bool(policy))
             credential = await self._authenticator.start_session(
                 origin, kind="derived", seconds=seconds, policy=policy
             )

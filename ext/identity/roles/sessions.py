@@ -8,8 +8,7 @@ from typing import Any
 import attrs
 import msgspec
 
-from cluster.access.records import ROLES, Provider, Role, is_name, role_name
-from cluster.access.registers import list_names
+from cluster.access.records import Provider, Role, is_name, role_name
 from cluster.access.session_tokens import Assumption, Origin, RoleOrigin
 from cluster.admin.api.base import AdminCaller
 from cluster.admin.service import AdminCall
@@ -64,11 +63,18 @@ class RoleSessions:
         is_own = account == ROOT_ACCOUNT_NUMBER or (account and not account.isdecimal())
         return account_in_arn(account) if is_own else ""
 
-    async def require_placeholder(self, request: RoleRequest, policy: str) -> None:
-        """Refuses to give a caller all its own permissions for an ARN that may be a misspelling of a role."""
-        if policy or not request.arn or request.arn.startswith(_FOREIGN_ARNS):
+    async def require_placeholder(self, request: RoleRequest, *, is_deliberate: bool) -> None:
+        """Refuses to give a caller its own permissions for an ARN that names a role, has named one, or is misspelt.
+
+        A request is deliberate if it has a session policy, or names the provider of its token.
+        """
+        if not request.arn or request.arn.startswith(_FOREIGN_ARNS):
             return
-        if await list_names(self._core.registers, ROLES):
+        roles = self._core.directory.roles
+        _, name = split_role_arn(request.arn) or ("", "")
+        if self.meant_account(request) or (is_name(name) and await roles.has_had(name)):
+            raise _refusal("the caller", request)
+        if not is_deliberate and await roles.has_had_any():
             raise _refusal("the caller", request)
 
     async def assume_with_key(
@@ -188,7 +194,7 @@ def _refusal(caller: str, request: RoleRequest) -> StsError:
     return StsError(
         "AccessDenied",
         f"{caller} may not assume {request.arn}: check that the role exists, its trust policy, and the caller's "
-        "policies. A placeholder for the caller's own permissions needs a session policy, or the ARN "
-        "arn:xxx:xxx:xxx:xxxx",
+        "policies. A placeholder for the caller's own permissions needs a session policy and a name that no role "
+        "has had, or the ARN arn:xxx:xxx:xxx:xxxx",
         403,
     )

@@ -17,6 +17,7 @@ from cluster.admin.api.inline_policies import RemoveInlinePolicy, SetInlinePolic
 from cluster.admin.api.providers import ProviderSettings, RemoveProvider, SetProvider
 from tests.support.e2e.callers import Signature, connect, with_token
 from tests.support.e2e.commands import text_output
+from tests.support.e2e.node import running_node
 from tests.support.identity.clients import (
     allowing,
     aws_client,
@@ -171,6 +172,28 @@ def test_a_missing_role_of_this_store_is_not_mistaken_for_a_placeholder(store):
         assert not store.may_assume(user, "", RoleArn=misspelt)
 
 
+def test_the_name_of_a_removed_or_foreign_role_is_no_placeholder(store):
+    user = store.user(allowing("s3:*"))
+    removed = store.role(trusting(f"root:user/{user}"))
+    store.send(roles.RemoveRole(removed))
+    foreign = store.role(trusting("tenant:root"), account="tenant")
+    for role in removed, foreign:
+        assert not store.may_assume(user, role, "123456789012", Policy=allowing("s3:*"))
+
+
+def test_a_placeholder_needs_a_session_policy_after_the_only_role_is_removed(tmp_path):
+    with running_node(tmp_path, drives=1) as node:
+        store = Store(node)
+        user = store.user(allowing("s3:*"))
+        assert store.may_assume(user, "any", "123456789012")
+        role = store.role(trusting(f"root:user/{user}"))
+        store.send(roles.RemoveRole(role))
+        assert not store.may_assume(user, role, "123456789012")
+        assert not store.may_assume(user, "any", "123456789012")
+        store.role(trusting(f"root:user/{user}"), name=role)
+        assert store.may_assume(user, role, "123456789012")
+
+
 def test_sessions_end_with_the_key_the_user_the_trust_and_the_role(store):
     for end in (
         lambda user, _: iam.RotateAccessKey(user),
@@ -234,6 +257,9 @@ def test_a_web_identity_that_is_locked_out_neither_gets_nor_keeps_a_role(node, s
     assert code(client_of(assume("eve", placeholder), node).get_object, **OBJECT) == "AccessDenied"
     store.send(iam.SetPolicy("of-staff", allowing("sts:*", **of_eve)))
     assert code(assume, sub="eve", arn=placeholder) == "AccessDenied"
+    store.send(roles.RemoveRole(store.role(trusting("root:root"), name="corp")))
+    assert code(assume, sub="ann", arn=placeholder) == "AccessDenied"
+    assume("ann", "arn:minio:iam:::role/corp")
     store.send(RemoveProvider("corp"))
 
 
