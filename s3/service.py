@@ -570,6 +570,8 @@ class S3Service:
         if isinstance(signed, sigv2.SignedV2):
             if signed.presigned or head.method not in {"GET", "HEAD"}:
                 _require_version_4(head, self._not_in_version_2)
+            if signed.presigned:
+                sigv2.refuse_listing(route.operation)
             bucket = host_bucket(head, settings.base_domains)
             verified = sigv2.verify_v2(head, signed, host_bucket=bucket, secret=secret, now=now)
         else:

@@ -72,9 +72,10 @@ def with_headers_of_query(head: RequestHead) -> RequestHead:
 
 
 def with_descriptions_of_query(headers: Headers, parameters: Sequence[tuple[str, str]]) -> Headers:
-    """Adds the parameters that describe a new object, such as Cache-Control, unless there is such a header.
+    """Adds the parameters that describe a new object, such as Cache-Control, as headers.
 
-    MinIO reads them in every upload, presigned or not. Raises S3Error if a value is not valid in a header.
+    MinIO reads them in every upload, presigned or not. A header takes precedence, unless the URL has signed the
+    parameter. Raises S3Error if a value is not valid in a header.
     """
     is_version_2 = any(name == "Signature" for name, _ in parameters)  # its Expires ends the URL
     in_query = {
@@ -82,6 +83,8 @@ def with_descriptions_of_query(headers: Headers, parameters: Sequence[tuple[str,
         for name, value in parameters
         if name.lower() in _DESCRIPTIONS and not (is_version_2 and name == "Expires")
     }
+    if any(name == "X-Amz-Signature" for name, _ in parameters):
+        headers = Headers(item for item in headers.items if item[0] not in in_query)
     missing = [(name, value) for name, value in in_query.items() if name not in headers]
     return _with_more(headers, missing) if missing else headers
 

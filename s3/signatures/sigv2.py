@@ -66,6 +66,9 @@ SIGNED_PARAMETERS = frozenset(
 )
 # Values are signed without encoding, so "a=1%26versionId%3D2" has the signature of "a=1&versionId=2".
 _EMBEDDED_PARAMETER = re.compile(rf"&(?:{'|'.join(sorted(SIGNED_PARAMETERS))})(?:[=&]|\Z)")
+_LISTINGS = frozenset(
+    {"ListBuckets", "ListMultipartUploads", "ListObjects", "ListObjectsV2", "ListObjectVersions"}
+)
 _IN_QUERY = ("AWSAccessKeyId", "Expires", "Signature")
 _GREENWICH = re.compile(r"(GMT|UTC)$")
 _SECONDS = re.compile(r"[0-9]{1,12}")
@@ -122,6 +125,16 @@ def _parse_query(pairs: Sequence[tuple[str, str]]) -> SignedV2:
         date=values["Expires"],
         presigned=True,
     )
+
+
+def refuse_listing(operation: str) -> None:
+    """Raises S3Error if a presigned URL is used for a listing, since its holder could have removed the prefix."""
+    if operation in _LISTINGS:
+        raise S3Error(
+            "AccessDenied",
+            "A presigned listing needs Signature Version 4, because Version 2 does not sign the prefix. "
+            "In boto3, pass Config(signature_version='s3v4').",
+        )
 
 
 def verify_v2(

@@ -118,6 +118,25 @@ async def test_what_version_2_does_not_sign_can_change_nothing():
 
 
 @pytest.mark.parametrize(
+    ("path", "more"),
+    [
+        ("/", ""),
+        ("/bucket/", ""),
+        ("/bucket/", "&list-type=2"),
+        ("/bucket/?versions", ""),
+        ("/bucket/?uploads", ""),
+    ],
+)
+async def test_a_version_2_url_lists_nothing_because_its_prefix_is_not_signed(path, more):
+    head = request_v2("GET", path)
+    resource, _, subresource = path.partition("?")
+    query = head.query + f"&{subresource}{more}".encode()
+    head = replace(head, path=resource.encode(), query=query)
+    answer = await gateway(FakeObjects(), []).handle(head, Empty())
+    assert (answer.status, b"Version 4" in answer.body) == (403, True)
+
+
+@pytest.mark.parametrize(
     ("name", "method", "target", "path"),
     [
         ("RestoreObject", "POST", OBJECT, "/bucket/key?restore"),  # otherwise 501

@@ -9,7 +9,9 @@ from msgspec.structs import replace
 
 from s3.errors import MAX_ECHO_CHARACTERS, S3Error
 from s3.http.guard import parse_head
+from s3.protocol.messages import Headers
 from s3.signatures import sigv4
+from s3.signatures.presigned import with_descriptions_of_query
 from tests.support.fuzz.heads import (
     verify_version_2,
     verify_version_4,
@@ -51,6 +53,15 @@ def test_no_spelling_changes_what_a_signature_permits(verify, seeds):
 @pytest.mark.parametrize(("verify", "seeds"), VERSIONS)
 def test_cloudfront_may_add_its_header(verify, seeds):
     assert all(verify(seed + b"\r\nX-Amz-Cf-Id: abc==") for seed in seeds())
+
+
+@pytest.mark.parametrize(
+    ("signature", "expected"), [([("X-Amz-Signature", "0")], "image/png"), ([], "text/html")]
+)
+def test_no_header_overrides_the_type_that_a_url_has_signed(signature, expected):
+    sent = Headers([(b"content-type", b"text/html")])
+    described = with_descriptions_of_query(sent, [("Content-Type", "image/png"), *signature])
+    assert described.get(b"content-type") == expected
 
 
 def signed_head(target, names, signed_query, signed_headers):
