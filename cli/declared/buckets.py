@@ -26,6 +26,9 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
         subject = f"bucket {name}"
         old = existing.get(name)
         new = entry or DeclaredBucket()
+        plan.declare(subject, new)
+        if new.object_lock is not UNSET and new.versioning is UNSET:
+            plan.declare_value(subject, "versioning", "enabled")
         if new.policy:
             _check_policy(plan, name, new.policy, exists=old is not None)
         wanted = _wanted_settings(name, new)
@@ -42,9 +45,8 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
         had_dedup = bool(old and old.dedup)
         dedup = bool(new.dedup)
         if new.dedup is not UNSET and dedup != had_dedup:
-            plan.add(
-                "change", subject, SetBucketDedup(name, dedup), *diff("dedup", had_dedup, dedup)
-            )
+            details = diff("dedup", had_dedup, dedup)
+            plan.add("change", subject, SetBucketDedup(name, dedup), *details, fields=["dedup"])
         settings = {} if old is None else current.read_settings(plan.state, name, wanted)
         for field, value in wanted.items():
             if value != settings.get(field):
@@ -74,7 +76,7 @@ def _change_setting(plan: DeclarationPlan, bucket: str, field: str, old: Any, ne
     setting = BUCKET_SETTINGS[field]
     method, body = setting.removal if new is None else ("PUT", setting.format(new))
     write = partial(send_s3, plan.state, method, bucket, query={setting.query: ""}, body=body)
-    return PlanStep("change", f"bucket {bucket}", tuple(diff(field, old, new)), write)
+    return PlanStep("change", f"bucket {bucket}", tuple(diff(field, old, new)), write, (field,))
 
 
 def _wanted_settings(name: str, bucket: DeclaredBucket) -> dict[str, Any]:

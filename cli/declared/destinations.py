@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cli.client import send_request
 from cli.declared import current
 from cli.declared.model import DeclaredRemote, DeclaredTarget
-from cli.declared.steps import DeclarationPlan, PlanStep, diff, diff_if_changed
+from cli.declared.steps import DeclarationPlan, PlanStep, diff, diff_if_changed, differing
 from cluster.admin.api import remotes, tiers
 from cluster.base.errors import ConfigError
 from ext.notifications import api as targets
@@ -26,19 +26,22 @@ def plan_remotes(plan: DeclarationPlan, declared: Mapping[str, DeclaredRemote]) 
     existing = current.read_remotes(plan.state)
     for name, new in declared.items():
         subject = f"remote {name}"
+        plan.declare(subject, new)
         old = existing[name].settings if name in existing else None
         settings = replace(new.settings, accounts=tuple(sorted({*new.settings.accounts})))
         secret = plan.optional_secret(new.secret_key)
         details = diff_if_changed("settings", old, settings)
         if details and not secret:
             raise ConfigError(f"{subject}: creating or changing it needs its `secret_key`")
+        fields = differing(settings=details)
         if secret:
             is_stored = old and send_request(plan.state, remotes.CompareRemoteSecret(name, secret))
             if not is_stored:
                 details.append("+ secret_key (hidden)")
+                fields.append("secret_key")
         if details:
             request = remotes.AddRemote(name, settings, secret, replace=old is not None)
-            plan.add("change" if old else "create", subject, request, *details)
+            plan.put(subject, request, details, fields, exists=old is not None)
     for name in plan.pruned(existing, declared):
         plan.add("delete", f"remote {name}", remotes.RemoveRemote(name))
 
@@ -47,6 +50,7 @@ def plan_tiers(plan: DeclarationPlan, declared: Mapping[str, tiers.TierLocation]
     """Plans the tiers. Only one that holds nothing can be deleted."""
     existing = current.read_tiers(plan.state)
     for name, location in declared.items():
+        plan.declare(f"tier {name}")
         if name not in existing:
             details = diff("location", None, location)
             plan.add("create", f"tier {name}", tiers.AddTier(name, location), *details)
@@ -76,6 +80,7 @@ def _plan_target(
     plan: DeclarationPlan, name: str, old: targets.TargetSettings | None, new: DeclaredTarget
 ) -> None:
     subject = f"target {name}"
+    plan.declare(subject, new)
     url, _, query = new.settings.url.partition("?")  # the query counts as a secret
     shown = replace(new.settings, url=url, accounts=tuple(sorted({*new.settings.accounts})))
     token = plan.optional_secret(new.token)
@@ -92,7 +97,12 @@ def _plan_target(
         return
     settings = replace(shown, url=new.settings.url)
     request = targets.AddTarget(name, settings, token, signing_secret, replace=old is not None)
-    plan.add("change" if old else "create", subject, request, *details)
+    fields = differing(
+        settings=old != shown or "query" in added,
+        token="token" in added,
+        signing_secret="signing_secret" in added,
+    )
+    plan.put(subject, request, details, fields, exists=old is not None)
 
 
 def _compare_secrets(

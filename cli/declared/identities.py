@@ -21,7 +21,7 @@ from cli.declared.model import (
     DeclaredUser,
     JsonObject,
 )
-from cli.declared.steps import DeclarationPlan, diff, diff_if_changed, given
+from cli.declared.steps import EXISTENCE, DeclarationPlan, diff, diff_if_changed, differing, given
 from cluster.admin.api import buckets, groups, iam, inline_policies as inline, providers, roles
 from cluster.admin.api.details import EntityDetails, UpdateDetails
 from cluster.base.errors import ConfigError
@@ -49,6 +49,8 @@ def policy_text(subject: str, policy: JsonObject, *, of_bucket: str = "") -> str
 
 def plan_encryption_keys(plan: DeclarationPlan, declared: tuple[str, ...]) -> None:
     """Plans the encryption keys. They are never deleted, because objects may need them."""
+    for name in declared:
+        plan.declare(f"encryption key {name}")
     for name in sorted({*declared} - {*current.read_encryption_keys(plan.state)}):
         plan.add("create", f"encryption key {name}", iam.CreateEncryptionKey(name))
 
@@ -58,11 +60,13 @@ def plan_policies(plan: DeclarationPlan, declared: Mapping[str, JsonObject]) -> 
     existing = current.read_policies(plan.state)
     for name, policy in declared.items():
         subject = f"policy {name}"
+        plan.declare(subject)
+        plan.declare_value(subject, "document", policy)
         old = existing.get(name)
         if policy != old:
             request = iam.SetPolicy(name, policy_text(subject, policy))
-            plan.add(
-                "change" if old else "create", subject, request, *diff("document", old, policy)
+            plan.put(
+                subject, request, diff("document", old, policy), ["document"], exists=bool(old)
             )
     for name in plan.pruned(existing, declared):
         plan.add("delete", f"policy {name}", iam.RemovePolicy(name))
@@ -73,6 +77,8 @@ def plan_policy_details(
 ) -> None:
     """Plans the paths, descriptions and tags of policies."""
     existing = current.read_policy_details(plan.state)
+    for name, details in declared.items():
+        plan.declare_value(f"policy {name}", "details", details)
     for name in (*declared, *plan.pruned(existing, declared)):
         _plan_details(plan, "policy", name, existing.get(name), declared.get(name))
 
@@ -89,7 +95,9 @@ def _plan_details(
     if new is not UNSET and after != before:
         removed = tuple(sorted(before.tags.keys() - after.tags.keys()))
         request = UpdateDetails(kind, name, after.path, after.description, after.tags, removed)
-        plan.add("change", f"{kind} {name}", request, *diff("details", old, new))
+        plan.add(
+            "change", f"{kind} {name}", request, *diff("details", old, new), fields=["details"]
+        )
 
 
 def _plan_holder(
@@ -99,24 +107,17 @@ def _plan_holder(
     subject = f"{kind} {name}"
     before = given(old.inline_policies, {})
     after = given(new.inline_policies, before)
+    change_inline = partial(plan.add, "change", subject, fields=["inline_policies"])
     for policy, document in after.items():
         if document != before.get(policy):
             request = inline.SetInlinePolicy(kind, name, policy, policy_text(subject, document))
-            plan.add(
-                "change",
-                subject,
-                request,
-                *diff(f"inline policy {policy}", before.get(policy), document),
-            )
+            details = diff(f"inline policy {policy}", before.get(policy), document)
+            change_inline(request, *details, member=policy)
     attach, detach = (partial(request, name) for request in _ATTACH_AND_DETACH[kind])
     plan.set_names(subject, "policy", old.policies, new.policies, attach, detach)
     for policy in sorted(before.keys() - after.keys()):
-        plan.add(
-            "change",
-            subject,
-            inline.RemoveInlinePolicy(kind, name, policy),
-            f"- inline policy {policy}",
-        )
+        removal = inline.RemoveInlinePolicy(kind, name, policy)
+        change_inline(removal, f"- inline policy {policy}", member=policy)
     _plan_details(plan, kind, name, old.details, new.details)
 
 
@@ -127,6 +128,7 @@ def plan_accounts(plan: DeclarationPlan, declared: Mapping[str, DeclaredAccount 
         subject = f"account {name}"
         old = existing.get(name)
         new = entry or DeclaredAccount()
+        plan.declare(subject, new)
         if old is None:
             plan.add("create", subject, buckets.CreateAccount(name))
         plan.set_quota(
@@ -143,6 +145,7 @@ def plan_groups(plan: DeclarationPlan, declared: Mapping[str, DeclaredGroup | No
         subject = f"group {name}"
         old = existing.get(name, DeclaredGroup())
         new = entry or DeclaredGroup()
+        plan.declare(subject, new)
         if name not in existing:
             plan.add("create", subject, groups.AddGroup(name))
         _plan_holder(plan, "group", name, old, new)
@@ -180,6 +183,7 @@ def plan_user(
     """Plans one user and its keys."""
     subject = f"user {name}"
     old = existing or DeclaredUser(password=None)
+    plan.declare(subject, new)
     if existing is None:
         plan.add("create", subject, iam.AddUser(name, account=given(new.account, "")))
     elif new.account not in {UNSET, old.account}:
@@ -192,12 +196,13 @@ def plan_user(
     leave = partial(groups.RemoveGroupMember, user=name)
     plan.set_names(subject, "group", old.groups, new.groups, join, leave)
     plan.set_quota(subject, old.quota, new.quota, partial(buckets.SetUserQuota, name))
+    change_password = partial(plan.add, "change", subject, fields=["password"])
     if new.password is None and old.password is not None:
-        plan.add("change", subject, iam.SetPassword(name, None), "- password")
+        change_password(iam.SetPassword(name, None), "- password")
     elif new.password:
         password = plan.secret(new.password)
         if old.password is None or not plan.has_secret("password", name, password):
-            plan.add("change", subject, iam.SetPassword(name, password), "+ password (hidden)")
+            change_password(iam.SetPassword(name, password), "+ password (hidden)")
     if new.keys is not UNSET:
         old_keys = given(old.keys, {})
         for key_id, key in new.keys.items():
@@ -220,18 +225,24 @@ def _plan_key(
     limits += diff_if_changed("expires", old_expires, expires)
     text = policy_text(subject, policy) if limits and policy is not None else ""
     secret = plan.optional_secret(new.secret)
+    if existing is None and expires and expires <= plan.now:
+        return  # it cannot be created, and nobody could use it
+    plan.declare(subject, new)
     if existing is None:
-        if expires and expires <= plan.now:  # it cannot be created, and nobody could use it
-            return
         if not secret:
             raise ConfigError(f"{subject}: it does not exist yet, so it needs a `secret`")
         request = iam.CreateAccessKey(user, key_id, secret, expires_ms, text)
-        plan.add("create", subject, request, f"+ user {user}", *limits)
+        plan.add(
+            "create", subject, request, f"+ user {user}", *limits, fields=[EXISTENCE, "secret"]
+        )
     else:
         if limits:
-            plan.add("change", subject, iam.LimitAccessKey(key_id, expires_ms, text), *limits)
+            fields = differing(policy=policy != old_policy, expires=expires != old_expires)
+            limit = iam.LimitAccessKey(key_id, expires_ms, text)
+            plan.add("change", subject, limit, *limits, fields=fields)
         if secret and not plan.has_secret("key", key_id, secret):
-            plan.add("change", subject, iam.RotateAccessKey(key_id, secret), "+ secret (hidden)")
+            rotation = iam.RotateAccessKey(key_id, secret)
+            plan.add("change", subject, rotation, "+ secret (hidden)", fields=["secret"])
     plan.set_disabled(
         subject,
         old.disabled,
@@ -254,6 +265,7 @@ def _plan_role(
     plan: DeclarationPlan, name: str, existing: DeclaredRole | None, new: DeclaredRole
 ) -> None:
     subject = f"role {name}"
+    plan.declare(subject, new)
     old = existing or DeclaredRole(max_session_seconds=roles.ROLE_SESSION_SECONDS)
     if existing is not None and new.account not in {UNSET, old.account}:
         raise ConfigError(f"{subject}: it is in account {old.account}, and cannot be moved")
@@ -264,16 +276,16 @@ def _plan_role(
         except (PolicyError, TypeError, ValueError) as error:
             raise ConfigError(f"{subject}: the trust policy is invalid: {error}") from error
         details = diff("trust_policy", old.trust_policy, new.trust_policy)
-        if existing is None:
-            plan.add("create", subject, roles.AddRole(name, text, given(new.account, "")), *details)
-        else:
-            plan.add("change", subject, roles.SetTrustPolicy(name, text), *details)
+        creation = roles.AddRole(name, text, given(new.account, ""))
+        request = creation if existing is None else roles.SetTrustPolicy(name, text)
+        plan.put(subject, request, details, ["trust_policy"], exists=existing is not None)
     elif existing is None:
         raise ConfigError(f"{subject}: it does not exist yet, so it needs a `trust_policy`")
     seconds = new.max_session_seconds
     if seconds is not UNSET and seconds != old.max_session_seconds:
         details = diff("max_session_seconds", old.max_session_seconds, seconds)
-        plan.add("change", subject, roles.LimitRoleSessions(name, seconds), *details)
+        limit = roles.LimitRoleSessions(name, seconds)
+        plan.add("change", subject, limit, *details, fields=["max_session_seconds"])
     _plan_holder(plan, "role", name, old, new)
 
 
@@ -290,6 +302,7 @@ def _plan_provider(
     plan: DeclarationPlan, name: str, old: providers.ProviderSettings | None, new: DeclaredProvider
 ) -> None:
     subject = f"provider {name}"
+    plan.declare(subject, new)
     settings = replace(
         new.settings,
         account=new.settings.account or DEFAULT_ACCOUNT,
@@ -307,4 +320,5 @@ def _plan_provider(
             raise ConfigError(f"{subject}: changing it needs its `client_secret`")
     if details:
         request = providers.SetProvider(name, settings, secret)
-        plan.add("create" if old is None else "change", subject, request, *details)
+        fields = differing(settings=old != settings, client_secret=secret and secret_differs)
+        plan.put(subject, request, details, fields, exists=old is not None)

@@ -6,7 +6,7 @@ pruned, and a declaration that still names it gives nothing to a successor with 
 All functions raise ConfigError for a declaration that cannot be applied, and the errors of cli.declared.current.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +18,14 @@ from cli.client import send_request
 from cli.declared import current
 from cli.declared.identities import check_key_owners, plan_user
 from cli.declared.model import DeclaredLdap, DeclaredUser
-from cli.declared.steps import DeclarationPlan, PlanStep, Verb, diff, diff_if_changed
+from cli.declared.steps import (
+    EXISTENCE,
+    DeclarationPlan,
+    PlanStep,
+    diff,
+    diff_if_changed,
+    differing,
+)
 from cluster.admin.api import ldap as api
 from cluster.admin.api.base import AdminError, AdminRequest
 from cluster.admin.api.iam import RemoveUser
@@ -49,6 +56,7 @@ def read_ldap(state: Path | None) -> DeclaredLdap | UnsetType:
 def plan_ldap(plan: DeclarationPlan, declared: DeclaredLdap | None) -> None:
     """Plans the directory. None removes it, but takes its users with it only if the plan prunes."""
     directory = send_request(plan.state, api.GetLdap())
+    plan.declare_value(_SUBJECT, EXISTENCE, declared is not None)
     if declared is None:
         if directory is not None:
             plan.add("delete", _SUBJECT, api.RemoveLdap(force=plan.prunes))
@@ -67,16 +75,20 @@ def _plan_settings(
     if given is None:
         raise ConfigError(f"{_SUBJECT}: there is none yet, so it needs its `settings`")
     settings = replace(given, account=given.account or DEFAULT_ACCOUNT)
+    plan.declare_value(_SUBJECT, "settings", new.settings)
+    plan.declare_value(_SUBJECT, "bind_password", new.bind_password)
     password = plan.optional_secret(new.bind_password)
     details = diff_if_changed("settings", old, settings)
     if details and settings.bind_dn and not password:
         raise ConfigError(f"{_SUBJECT}: creating or changing it needs its `bind_password`")
+    fields = differing(settings=details)
     if password:
         is_stored = old and send_request(plan.state, api.CompareLdapSecret(password))
         if not is_stored:
             details.append("+ bind_password (hidden)")
+            fields.append("bind_password")
     if details:
-        plan.add("change" if old else "create", _SUBJECT, api.SetLdap(settings, password), *details)
+        plan.put(_SUBJECT, api.SetLdap(settings, password), details, fields, exists=old is not None)
     return settings
 
 
@@ -92,6 +104,7 @@ def _plan_groups(
         subject = f"LDAP group {dn}"
         old = existing.get(dn, ())
         new = tuple(sorted({*names}))
+        plan.declare_value(subject, "grants", new)
         if new != old:
             details = diff("policies", old or None, new or None)
             plan.add(
@@ -99,6 +112,7 @@ def _plan_groups(
                 subject,
                 api.SetLdapGroup(spellings[dn], new),
                 *details,
+                fields=["grants"],
             )
             plan.references.setdefault("policy", {}).update(dict.fromkeys(new, subject))
     for dn in plan.pruned(present, wanted):
@@ -120,6 +134,7 @@ def _plan_users(
         if dn in names:
             if not exact_dn(spellings[dn]).isascii() and spellings[dn] != dn:
                 _check_meaning(plan, spellings[dn], names[dn])
+            plan.lasting_subjects[f"user {names[dn]}"] = f"user {dn}"
             plan_user(plan, names[dn], existing.get(names[dn]), user or DeclaredUser())
         else:
             of_user = _NewUserPlan(**attrs.asdict(plan, recurse=False))
@@ -168,12 +183,12 @@ class _NewUserPlan(DeclarationPlan):
 
         self.changes.append(PlanStep("create", f"user {normalize_dn(dn)}", (), run))
 
-    def add(self, verb: Verb, subject: str, request: AdminRequest[Any], *details: str) -> None:
+    def _prepare(self, request: AdminRequest[Any]) -> Callable[[], object]:
         def run() -> None:
             fields = {"user", "name"}.intersection(request.__struct_fields__)
             send_request(self.state, replace(request, **dict.fromkeys(fields, self._name)))
 
-        self.changes.append(PlanStep(verb, subject, details, run))
+        return run
 
 
 def _by_normalized_dn[T](declared: Mapping[str, T]) -> dict[str, T]:

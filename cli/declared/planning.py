@@ -58,11 +58,16 @@ def plan_declaration(
     For the arguments, see DeclarationPlan. Sections that the declaration omits are neither read nor pruned.
     """
     plan = DeclarationPlan(state, directory, prunes, environment, has_all_secrets)
+    fill_plan(plan, declaration)
+    return plan.steps
+
+
+def fill_plan(plan: DeclarationPlan, declaration: Declaration) -> None:
+    """Adds the steps and the values of a declaration to a plan. Raises ConfigError."""
     for section, planner in _PLANNERS.items():
         if (declared := getattr(declaration, section)) is not UNSET:
             planner(plan, declared)
     _check_references(plan, declaration)
-    return plan.steps
 
 
 def _check_references(plan: DeclarationPlan, declaration: Declaration) -> None:

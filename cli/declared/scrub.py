@@ -19,5 +19,7 @@ def plan_scrub_window(plan: DeclarationPlan, declared: str | None) -> None:
     """Adds the step that changes the window, if that is necessary. Raises ConfigError."""
     new = None if declared is None else str(parse_scrub_window(declared))
     old = read_scrub_window(plan.state) or None
+    plan.declare_value("scrub window", "hours", new)
     if new != old:
-        plan.add("change", "scrub window", SetScrubWindow(new), *diff("scrub_window", old, new))
+        details = diff("scrub_window", old, new)
+        plan.add("change", "scrub window", SetScrubWindow(new), *details, fields=["hours"])

@@ -1,14 +1,15 @@
 """The steps that bring a store to its declared state, and how they are shown."""
 
 import difflib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, Literal
 
 import attrs
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import asdict
 
 from cli.client import send_request
 from cli.declared.files import resolve_secret
@@ -20,7 +21,20 @@ from cluster.admin.api.iam import CompareSecret
 from cluster.base.errors import ConfigError
 
 _DELETED_LAST = ("bucket ", "target ", "tier ", "remote ", "account ")
+_SECTIONS = frozenset({"keys"})  # fields whose entries are subjects themselves
+_FIELDS_OF_SETS = {"policy": "policies", "group": "groups"}
 Verb = Literal["create", "change", "delete"]
+EXISTENCE = "existence"  # the field that a creation sets
+
+
+@attrs.frozen
+class DeclaredValue:
+    """One field of a declaration, with its secret resolved. `lasting_subject` is the same in every plan."""
+
+    subject: str
+    lasting_subject: str
+    field: str
+    value: Any = attrs.field(repr=False)
 
 
 @attrs.frozen
@@ -31,12 +45,16 @@ class PlanStep:
         subject: What is changed, such as "user ann".
         details: The lines of a diff. They never contain a secret.
         run: Makes the change. It raises AdminError, S3Refusal or OSError.
+        fields: The declared values of the subject that it sets.
+        member: The only name that it adds, changes or removes, if the field is a set.
     """
 
     verb: Verb
     subject: str
     details: tuple[str, ...]
     run: Callable[[], object] = attrs.field(repr=False)
+    fields: tuple[str, ...] = (EXISTENCE,)
+    member: str = ""
 
 
 @attrs.define
@@ -52,6 +70,8 @@ class DeclarationPlan:
         changes: The steps that create and change, in an order in which everything exists before it is referred to.
         deletions: The steps that delete, in the same order. They must run last, and in reverse.
         references: For "policy" and "group", the names that the steps attach, each with a subject that gets it.
+        values: All declared values, also those that need no step.
+        lasting_subjects: Other names for the subjects that are shown differently once they exist.
     """
 
     state: Path | None
@@ -63,6 +83,8 @@ class DeclarationPlan:
     changes: list[PlanStep] = attrs.field(factory=list)
     deletions: list[PlanStep] = attrs.field(factory=list)
     references: dict[str, dict[str, str]] = attrs.field(factory=dict)
+    values: list[DeclaredValue] = attrs.field(factory=list)
+    lasting_subjects: dict[str, str] = attrs.field(factory=dict)
 
     @property
     def steps(self) -> list[PlanStep]:
@@ -74,13 +96,54 @@ class DeclarationPlan:
         deletions.sort(key=lambda step: step.subject.startswith(_DELETED_LAST))
         return [*self.changes, *deletions]
 
-    def add(self, verb: Verb, subject: str, request: AdminRequest[Any], *details: str) -> None:
-        """Adds a step that is an admin operation."""
-        step = PlanStep(verb, subject, details, partial(send_request, self.state, request))
+    def declare(self, subject: str, entry: Struct | None = None) -> None:
+        """Notes that a subject is declared, with the fields that its entry gives. Raises ConfigError."""
+        self.declare_value(subject, EXISTENCE, value=True)
+        for field, value in asdict(entry).items() if entry else ():
+            if field not in _SECTIONS:
+                self.declare_value(subject, field, value)
+
+    def declare_value(self, subject: str, field: str, value: object) -> None:
+        """Notes one declared value, unless the file omits it. Raises ConfigError."""
+        if isinstance(value, SecretSource):
+            value = self.secret(value)
+        if value is not UNSET:
+            lasting_subject = self.lasting_subjects.get(subject, subject)
+            self.values.append(DeclaredValue(subject, lasting_subject, field, value))
+
+    def add(
+        self,
+        verb: Verb,
+        subject: str,
+        request: AdminRequest[Any],
+        *details: str,
+        fields: Sequence[str] = (EXISTENCE,),
+        member: str = "",
+    ) -> None:
+        """Adds a step that is an admin operation. For the arguments, see PlanStep."""
+        step = PlanStep(verb, subject, details, self._prepare(request), tuple(fields), member)
         if verb == "delete":
             self.deletions.append(step)
         else:
             self.changes.append(step)
+
+    def put(
+        self,
+        subject: str,
+        request: AdminRequest[Any],
+        details: Sequence[str],
+        fields: Sequence[str],
+        *,
+        exists: bool,
+    ) -> None:
+        """Adds the step that creates an entry, or replaces it as a whole because these fields differ."""
+        if exists:
+            self.add("change", subject, request, *details, fields=fields)
+        else:
+            self.add("create", subject, request, *details, fields=[EXISTENCE, *fields])
+
+    def _prepare(self, request: AdminRequest[Any]) -> Callable[[], object]:
+        return partial(send_request, self.state, request)
 
     def pruned(self, existing: Iterable[str], declared: Iterable[str]) -> list[str]:
         """Returns the existing names that are not declared, in order, or none unless the plan prunes."""
@@ -118,7 +181,8 @@ class DeclarationPlan:
             raise ConfigError(f"{subject}: a quota needs a limit above 0, and `null` removes it")
         wanted = DeclaredQuota(bytes=size, objects=objects) if new else None
         if wanted != (old or None):
-            self.add("change", subject, make_request(size, objects), *diff("quota", old, wanted))
+            request = make_request(size, objects)
+            self.add("change", subject, request, *diff("quota", old, wanted), fields=["quota"])
 
     def set_names(
         self,
@@ -134,11 +198,12 @@ class DeclarationPlan:
             return
         before = {*(old or ())}
         after = {*new}
+        change = partial(self.add, "change", subject, fields=[_FIELDS_OF_SETS[noun]])
         for name in sorted(after - before):
-            self.add("change", subject, attach(name), f"+ {noun} {name}")
+            change(attach(name), f"+ {noun} {name}", member=name)
             self.references.setdefault(noun, {})[name] = subject
         for name in sorted(before - after):
-            self.add("change", subject, detach(name), f"- {noun} {name}")
+            change(detach(name), f"- {noun} {name}", member=name)
 
     def set_disabled(
         self,
@@ -152,14 +217,19 @@ class DeclarationPlan:
         if new is UNSET or new == bool(old):
             return
         if new:
-            self.add("change", subject, disable, "+ disabled")
+            self.add("change", subject, disable, "+ disabled", fields=["disabled"])
         else:
-            self.add("change", subject, enable, "- disabled")
+            self.add("change", subject, enable, "- disabled", fields=["disabled"])
 
 
 def given[T](value: T | UnsetType, default: T) -> T:
     """Returns a declared value, or `default` if the file omits it."""
     return default if value is UNSET else value
+
+
+def differing(**is_different: object) -> list[str]:
+    """Returns the names of the arguments that are true, for the `fields` of a step."""
+    return [field for field, differs in is_different.items() if differs]
 
 
 def diff(name: str, old: object, new: object) -> list[str]:

@@ -10,13 +10,10 @@ import attrs
 import msgspec
 import trio
 
-from cli.declared.files import read_declaration
-from cli.declared.planning import plan_declaration
-from cli.declared.steps import PlanStep
 from cli.s3_client import S3Refusal
 from cli.serve.launch import Planner
 from cluster.admin.api.base import AdminError
-from cluster.base.errors import ConfigError
+from cluster.base.errors import ClusterError, UnavailableError
 from cluster.base.supervision import Emit, keep_all_running
 from cluster.node.waits import NodeWaits
 
@@ -40,17 +37,13 @@ class DeclarationRefused(msgspec.Struct, frozen=True):
     reason: str
 
 
-def plan_file(file: Path, state: Path) -> list[PlanStep]:
-    """Reads a file, and plans its steps for the node at `state`. Blocks, and raises ConfigError for an invalid file."""
-    return plan_declaration(state, read_declaration(file), file.parent)
-
-
 @attrs.define
 class DeclarationApplier:
     """Runs the steps of `plan` through the admin socket in the directory `state`. `name` is for the log.
 
     `note` is called with the name and the reason of each lasting refusal, or with "" after a success.
     `find_refusal` says why the node serves nothing. No step is tried meanwhile, since it would be logged as an error.
+    `conclude` is called with the number of steps that have succeeded, also after a failure.
     """
 
     _name: str
@@ -59,6 +52,7 @@ class DeclarationApplier:
     _emit: Emit
     _note: Callable[[str, str], None]
     _find_refusal: Callable[[], NodeWaits | None]
+    _conclude: Callable[[int], None] | None = None
     _is_settled: trio.Event = attrs.field(init=False, factory=trio.Event)
     _is_due: trio.Event = attrs.field(init=False, factory=trio.Event)
     _scope: trio.CancelScope = attrs.field(init=False, factory=trio.CancelScope)
@@ -111,15 +105,24 @@ class DeclarationApplier:
     def _apply(self) -> tuple[int, int, str]:
         """Returns the number of changes, an HTTP status, and the reason of a failure, which is "" on success."""
         subject = ""
+        done = 0
         try:
             steps = self._plan(self._state)
             if steps and (waits := self._find_refusal()):
                 return 0, 503, str(waits)
-            for step in steps:
-                subject = f"{step.subject}: "
-                step.run()
+            try:
+                for step in steps:
+                    subject = f"{step.subject}: "
+                    step.run()
+                    done += 1
+                subject = ""
+            finally:
+                if self._conclude is not None:
+                    self._conclude(done)
         except (AdminError, S3Refusal) as error:
             return 0, error.status, f"{subject}{error}"
-        except (ConfigError, OSError) as error:
+        except UnavailableError as error:
+            return 0, 503, f"{subject}{error}"
+        except (ClusterError, OSError) as error:
             return 0, 400, f"{subject}{error}"
         return len(steps), 200, ""

@@ -76,6 +76,7 @@ _ERRORS = frozenset(
 _WARNINGS = frozenset(
     {
         "CopyRefused",
+        "DeclarationOverridden",
         "DestinationUnavailable",
         "KeyNotReplicated",
         "NodeTakenOver",

@@ -391,14 +391,24 @@ class _Running:
         file = self._config.apply_file
         if not planners and not file:
             return
-        from cli.serve.declaration import DeclarationApplier, plan_file  # noqa: PLC0415 - other nodes need not load it
+        from cli.serve.declaration import DeclarationApplier  # noqa: PLC0415 - other nodes need not load it
+        from cli.serve.declared_file import DeclaredFile  # noqa: PLC0415
 
+        conclusions = {}
         if file:
-            planners[file] = functools.partial(plan_file, Path(file))
+            declared = DeclaredFile(Path(file), node.core)
+            planners[file] = declared.plan
+            conclusions[file] = declared.conclude
         for name, plan in planners.items():
             node.declarations[name] = "pending"
             applier = DeclarationApplier(
-                name, plan, self._state, self._emit, node.note_declaration, node.find_refusal
+                name,
+                plan,
+                self._state,
+                self._emit,
+                node.note_declaration,
+                node.find_refusal,
+                conclusions.get(name),
             )
             self._appliers.append(applier)
             nursery.start_soon(applier.run)

@@ -26,6 +26,9 @@ from cluster.base.errors import ConfigError, ExistsError, NotEmptyError, NotFoun
 from cluster.state.secrets import KeyPair
 
 MAX_REGISTRY_BYTES = 256 * 1024  # of all entries of one kind
+LEDGER_KIND = (
+    "declaration"  # what the nodes have applied of `apply.file`; no administrator registers it
+)
 type _Stored = dict[str, StoredEntry]
 
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from cluster.access.records import REGISTRIES, TOKENS, RegistryEntries
 from cluster.access.registers import list_names, list_records
+from cluster.access.registries import LEDGER_KIND
 from cluster.admin.api import backup as api
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError
@@ -44,7 +45,10 @@ async def _describe_store(
         owner_ids=list(owner_ids.values()),
         quotas=quotas,
         connections=[
-            f"{registry.kind} {entry.name}" for registry in registries for entry in registry.entries
+            f"{registry.kind} {entry.name}"
+            for registry in registries
+            if registry.kind != LEDGER_KIND
+            for entry in registry.entries
         ],
         tokens=len(await list_names(registers, TOKENS)),
     )
