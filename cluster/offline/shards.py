@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import combinations, islice
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -18,12 +17,11 @@ from cluster.engine.local.shards.stage import is_row_shard
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader, digest_root
 from cluster.layout.document import Layout
-from cluster.objects.read.chunk_read import MOST_COMBINATIONS, Piece, assemble
+from cluster.objects.read.piece import Piece
+from cluster.objects.read.shard_search import Shard, find_match, list_choices
 from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.register.partitions import partition_of
 from cluster.register.records import Part
-
-_Blocks = dict[int, list[memoryview]]  # of one stripe, by position
 
 
 class _WithSetAside(FileOps):
@@ -111,26 +109,25 @@ class OfflineShards:
         """Returns the plaintext of the one stripe in `piece`, and its digest. Raises CorruptError.
 
         `digests` are those of all stripes of the part, if a footer has them. Blocks are read one at a time, so parity
-        is only read if the data blocks do not suffice. Each new block is tried with k - 1 of the earlier ones, because
-        a block may be wrong although it passes its checksum.
+        is only read if the data blocks do not suffice.
         """
         part = piece.part
-        # Without its own digest, a stripe of a longer part is verified only when the caller has them all.
-        is_verifiable = digests is not None or piece.is_whole
-        blocks = _Blocks()
-        for position in piece.positions:
-            block = self._read_block(owner, piece, position)
-            if block is None:
-                continue
-            for others in islice(combinations(blocks, part.k - 1), MOST_COMBINATIONS):
-                chosen = {other: blocks[other] for other in others} | {position: block}
-                (plaintext,), digest = assemble(piece, chosen)
-                if not is_verifiable or piece.is_right(digest, digests):
-                    return plaintext, digest
-            blocks[position] = block
-        if len(blocks) >= part.k:
+        readable = 0
+
+        def read_shards() -> Iterator[Shard]:
+            nonlocal readable
+            for position in piece.positions:
+                if (block := self._read_block(owner, piece, position)) is not None:
+                    readable += 1
+                    yield position, block
+
+        match = find_match(piece, list_choices(read_shards(), part.k), digests)
+        if match is not None:
+            (plaintext,) = match.plain
+            return plaintext, match.digests
+        if readable >= part.k:
             raise CorruptError(f"part {part.number} does not match its checksum")
-        raise CorruptError(f"only {len(blocks)} of the {part.k} needed shards are readable")
+        raise CorruptError(f"only {readable} of the {part.k} needed shards are readable")
 
     def _read_block(self, owner: RowKey, piece: Piece, position: int) -> list[memoryview] | None:
         """Returns the block of a stripe at a position, from any drive's index or files, or None if none is intact."""

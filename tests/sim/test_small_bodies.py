@@ -10,7 +10,7 @@ import trio
 from cluster.base.errors import UnavailableError
 from cluster.erasure.shard_format import block_crc
 from cluster.metadata.queries import OvertakenDrives, QuorumQuery
-from cluster.objects.read.chunk_read import decode_small
+from cluster.objects.read.piece import decode_small
 from cluster.rpc import drive_requests, node
 from cluster.rpc.transfers import store_small_shard
 from cluster.transport.base import Traffic

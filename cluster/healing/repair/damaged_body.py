@@ -1,15 +1,16 @@
 """Reads what is left of a damaged body block by block, whereas an ordinary read drops a shard at its first bad block.
 
 A block counts as lost only if its drive answers that it is missing or corrupt, or the operator has written that drive
-off. Any other drive that does not answer is assumed to have its blocks (I35).
+off. Any other drive that does not answer is assumed to have its blocks. A stripe counts as lost only after every choice
+of its blocks has been tried (I35).
 """
 
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import combinations, islice
 
 import trio
+from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import DriveId, RowKey
@@ -26,7 +27,8 @@ from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import DIGEST_BYTES, LostBlock, ShardHeader, digest_root
 from cluster.layout.document import Layout
 from cluster.objects.context import StoreContext
-from cluster.objects.read.chunk_read import MOST_COMBINATIONS, Piece, Plain, assemble
+from cluster.objects.read.piece import Piece, Plain
+from cluster.objects.read.shard_search import find_deviating, list_choices, search_in_threads
 from cluster.register.records import Part
 from cluster.topology.stopping import drives_on
 
@@ -76,11 +78,12 @@ class DamagedBody:
         self._written_off = written_off
         self._silent: set[DriveId] = set()
         self._doubted: set[DriveId] = set()  # out of service, so their errors prove nothing
+        self._has_guessed = False  # between blocks that disagree, for lack of their stripe's digest
 
     async def is_lost(self) -> bool:
         """Returns whether some stripe cannot be decoded. It reads all shards up to that stripe.
 
-        Raises UnavailableError if the answer depends on a drive that does not respond.
+        Raises UnavailableError if the answer depends on a drive that does not respond, or on digests that are lost.
         """
         try:
             digests = await self.find_digests()
@@ -88,6 +91,11 @@ class DamagedBody:
                 await self.decode(piece, digests)
         except CorruptError:
             self._require_answers()
+            if self._has_guessed:
+                raise UnavailableError(
+                    "the loss cannot be proved, because some shards disagree, and none has the checksums that "
+                    "would tell which is right"
+                ) from None
             return True
         return False
 
@@ -101,11 +109,35 @@ class DamagedBody:
         return digests
 
     async def decode(self, piece: Piece, digests: bytes | None) -> tuple[Plain, bytes]:
-        """Returns the plaintext of a chunk and its digests, verified if `digests` are given. Raises CorruptError."""
-        shards = [
+        """Returns the plaintext of a chunk and its digests, verified if `digests` are given. Raises CorruptError.
+
+        Each stripe is decoded from its own choice of k blocks.
+        """
+        runtime = self._context.runtime
+        intact = [
             await self._read_position(piece, position) for position in range(len(self._sources))
         ]
-        return await self._context.runtime.offload(partial(_decode, piece, shards, digests))
+        plain: Plain = []
+        computed = b""
+        for number in piece.run:
+            stripe = replace(piece, run=range(number, number + 1))
+            shards = [
+                (position, [blocks[number]])
+                for position, blocks in enumerate(intact)
+                if number in blocks
+            ]
+            choices = list_choices(shards, piece.part.k)
+            match = await search_in_threads(runtime, stripe, choices, digests)
+            if match is None:
+                raise CorruptError(f"stripe {number} has too few intact blocks")
+            if digests is None and not stripe.is_whole:
+                deviating = await runtime.offload(
+                    partial(find_deviating, stripe, shards, match.choice)
+                )
+                self._has_guessed |= bool(deviating)
+            plain += match.plain
+            computed += match.digests
+        return plain, computed
 
     async def move_shard(self, header: ShardHeader, drive: Drive) -> None:
         """Stores the intact blocks of a position, if any, on its new drive, which must be one of this node.
@@ -204,25 +236,3 @@ class DamagedBody:
                         raise
         self._silent.add(drive.drive_id)
         raise DriveError("the drive does not answer")
-
-
-def _decode(
-    piece: Piece, shards: Sequence[Mapping[int, memoryview]], digests: bytes | None
-) -> tuple[Plain, bytes]:
-    """Decodes each stripe from its own choice of k blocks. Raises CorruptError."""
-    plain: Plain = []
-    computed_digests = b""
-    for number in piece.run:
-        stripe = Piece(piece.part, piece.shape, range(number, number + 1), piece.low, piece.high)
-        blocks = [
-            (position, [shard[number]]) for position, shard in enumerate(shards) if number in shard
-        ]
-        for chosen in islice(combinations(blocks, piece.part.k), MOST_COMBINATIONS):
-            data, digest = assemble(stripe, dict(chosen))
-            if digests is None or stripe.is_right(digest, digests):
-                plain += data
-                computed_digests += digest
-                break
-        else:
-            raise CorruptError(f"stripe {number} has too few intact blocks")
-    return plain, computed_digests

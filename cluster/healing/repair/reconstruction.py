@@ -35,8 +35,9 @@ from cluster.healing.repair.damaged_body import DamagedBody
 from cluster.layout.document import Layout
 from cluster.layout.position_set import PositionSet
 from cluster.objects.context import StoreContext
-from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
+from cluster.objects.read.chunk_read import ChunkRead
 from cluster.objects.read.get import cut_piece
+from cluster.objects.read.piece import Piece, Plain, assemble
 from cluster.register.records import Part
 
 _WINDOW_SECONDS = 2.0  # the work in flight should end within about this time once clients arrive
@@ -405,7 +406,7 @@ async def _compute_from_any_drives(
         await read.read_sequentially()
     try:
         plain, digests = await read.run(digests)
-    except UnavailableError as error:  # the bad blocks of the shards may be in different stripes
+    except UnavailableError as error:  # a read gives up sooner than a repair may
         damaged = DamagedBody(context, owner, piece.part)
         try:
             digests = digests or await damaged.find_digests()

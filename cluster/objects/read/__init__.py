@@ -12,7 +12,8 @@ A GET takes these steps:
    `chunk_buffer` places data blocks so that they form the plaintext without a copy. Decoding is needed only if a parity
    shard stands in for a data shard.
 4. Each block is checked against its CRC, and each stripe against its digest, whose root is in the record. Only then are
-   the bytes returned. A shard that is missing or wrong is reported to its drive, so that it gets repaired.
+   the bytes returned. If a digest differs, `shard_search` finds the wrong shard. A shard that is missing or wrong is
+   reported to its drive, so that it gets repaired.
 
 If the shards disappear during a long download, because the body was recoded or moved to a tier, `fallback` continues at
 the same byte in the new place. `tiered` reads a version whose data is on a tier, and `external` one whose data is still

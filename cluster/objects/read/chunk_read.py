@@ -6,16 +6,14 @@ one regardless of the budget. A read that only waits for its share of a full lin
 """
 
 import math
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
-from itertools import combinations, islice
+from itertools import islice
 
-import msgspec
 import trio
-import xxhash
 from msgspec.structs import replace
 
-from cluster.base.errors import CorruptError, UnavailableError
+from cluster.base.errors import ClusterError, CorruptError, UnavailableError
 from cluster.base.ids import RowKey
 from cluster.base.path_sizes import MEDIUM_WORK, SMALL_WORK
 from cluster.base.request_waits import note_wait
@@ -32,92 +30,21 @@ from cluster.drives.drive import (
     ShardCorruptError,
     ShardMissingError,
 )
-from cluster.erasure.codec import codec_for
-from cluster.erasure.geometry import Geometry
-from cluster.erasure.rotation import shard_positions
 from cluster.erasure.shard_format import (
-    DIGEST_BYTES,
-    ShardHeader,
     block_crcs,
     digest_root,
-    stripe_digest,
 )
 from cluster.layout.position_set import PositionSet
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_buffer import ChunkBuffer
-from cluster.register.records import Part
+from cluster.objects.read.piece import Piece, Plain, assemble, digest_plaintext
+from cluster.objects.read.shard_search import find_deviating, list_choices, search_in_threads
 
-MOST_COMBINATIONS = 500
+# A read tries so many choices of shards, which suffices for two wrong blocks in a stripe. Repair tries all.
+_MOST_CHOICES = 500
 # A shard that is on its way is replaced if another would arrive this many times sooner.
 _FAR_SLOWER = 8
-# For each stripe, the k blocks of its plaintext. A ChunkBuffer that needed no decoding is a single entry instead.
-Plain = list[list[memoryview]]
-
-
-class Piece(msgspec.Struct, frozen=True):
-    """A run of stripes of one part, and the requested byte range [low, high) of that part."""
-
-    part: Part
-    shape: Geometry
-    run: range  # stripes
-    low: int
-    high: int
-
-    @property
-    def held_bytes(self) -> int:
-        """The bytes to reserve. Unless the piece is small, this is rounded up to whole stripes for buffer reuse."""
-        size = self.stop - self.run.start * self.shape.stripe_bytes
-        return size if size <= SMALL_WORK else len(self.run) * self.shape.stripe_bytes
-
-    @property
-    def is_whole(self) -> bool:
-        """Whether the piece is the whole part, so that the digest root in the record suffices to verify it."""
-        return self.run == range(self.shape.stripes)
-
-    @property
-    def stop(self) -> int:
-        """The offset in the part at which the piece's last stripe ends."""
-        return min(self.run.stop * self.shape.stripe_bytes, self.shape.size)
-
-    @property
-    def positions(self) -> Sequence[int]:
-        """The positions of the part's shards, beginning with the k that need no decoding."""
-        return shard_positions(self.part.codec, self.part.k + self.part.m)
-
-    def split(self, stripes: int) -> tuple[Piece, Piece | None]:
-        """Returns up to `stripes` stripes from the first chunk of the piece, and the remainder or None."""
-        per_chunk = self.shape.stripes_per_chunk
-        stripes = min(stripes, per_chunk - self.run.start % per_chunk)
-        if len(self.run) <= stripes:
-            return self, None
-        return replace(self, run=self.run[:stripes]), replace(self, run=self.run[stripes:])
-
-    def last(self, size: int) -> Piece:
-        """Returns the piece that covers only the last `size` requested bytes."""
-        low = min(self.high, self.stop) - size
-        return replace(self, low=low, run=range(low // self.shape.stripe_bytes, self.run.stop))
-
-    def shard(self, owner: RowKey, position: int) -> ShardHeader:
-        """Returns the header that identifies the part's shard at a position."""
-        part = self.part
-        return ShardHeader(
-            data_id=part.data_id,
-            owner=owner,
-            position=position,
-            k=part.k,
-            m=part.m,
-            block=part.block,
-            codec=part.codec,
-        )
-
-    def is_right(self, computed: bytes, digests: bytes | None) -> bool:
-        """Returns whether the computed stripe digests `computed` are correct.
-
-        `digests` are the digests of all stripes of the part. They may be None only if the piece is the whole part.
-        """
-        if digests is None:
-            return digest_root(computed) == self.part.digest_root
-        return computed == digests[DIGEST_BYTES * self.run.start : DIGEST_BYTES * self.run.stop]
+_MISMATCH = "the shards do not match the checksum of their object"
 
 
 class ChunkRead:
@@ -133,6 +60,7 @@ class ChunkRead:
         part = piece.part
         self._context = context
         self._piece = piece
+        self._lost = lost
         partition = context.partition_for(owner)
         self._drives = context.drives_of(partition)[: part.k + part.m]
         if len(self._drives) < part.k:  # the record was read before the body was recoded
@@ -164,6 +92,7 @@ class ChunkRead:
         self._reading_digests: set[int] = set()
         self._digests: bytes | None = None
         self._missing: list[int] = []  # positions whose drives have yet to be told
+        self._absent: set[int] = set()  # positions whose drives have answered that they lack it
         self._corrupt: set[int] = set()
         self._failures: dict[int, str] = {}  # why a position could not be read
         self._changed = trio.Event()
@@ -215,8 +144,9 @@ class ChunkRead:
             buffer: Memory for k shards. The returned plaintext may refer to it.
 
         Raises:
-            UnavailableError: Fewer than k shards, or no copy of the digests, could be read.
-            CorruptError: No combination of shards that was tried matches the digests.
+            UnavailableError: Fewer than k shards, or no copy of the digests, could be read. Or the shards do not
+                match the digests, but some drives or choices of shards were not tried.
+            CorruptError: No choice of shards matches the digests.
         """
         self._digests = digests
         self._buffer = buffer or self._buffer
@@ -239,6 +169,10 @@ class ChunkRead:
         if plain is None:
             plain = await self._search()
         self._report_missing()
+        if plain is None and len(self._piece.run) > 1:
+            return await self._run_in_halves()
+        if plain is None:
+            raise self._report_mismatch()
         assert self._digests is not None
         return plain, self._digests
 
@@ -253,28 +187,49 @@ class ChunkRead:
         run = self._piece.run
         owner = self._headers[0].owner
         plain: Plain = []
+        lost = {*self._lost, *self._failures}
         self._blocks.clear()
         for half in (run[: len(run) // 2], run[len(run) // 2 :]):
-            read = ChunkRead(self._context, owner, replace(self._piece, run=half), self._failures)
+            read = ChunkRead(self._context, owner, replace(self._piece, run=half), lost)
             stripes, self._digests = await read.run(self._digests)
             plain += stripes
         assert self._digests is not None
         return plain, self._digests
 
-    async def _search(self) -> Plain:
-        """Searches for k shards that match the digests, after a shard had valid CRCs but wrong content."""
+    async def _search(self) -> Plain | None:
+        """Searches briefly for k shards that match the digests, after a shard had valid CRCs but wrong content."""
         await self._gather(len(self._headers))
-        for chosen in islice(
-            combinations(sorted(self._blocks), self._piece.part.k), MOST_COMBINATIONS
-        ):
-            choice = list(chosen)
-            plain = await self._context.runtime.offload(partial(self._assemble, choice))
-            if plain is not None:
-                wrong = await self._context.runtime.offload(partial(self._find_wrong, choice))
-                for position in wrong:
-                    self._drives[position].report_bad_shard(self._headers[position], "wrong bytes")
-                return plain
-        raise CorruptError("the object is corrupt: its shards do not match its checksums")
+        piece = self._piece
+        runtime = self._context.runtime
+        shards = [
+            (position, self._blocks[position])
+            for position in self._code_order
+            if position in self._blocks
+        ]
+        # With more than one wrong shard, it is cheaper to search each stripe by itself.
+        limit = _MOST_CHOICES if len(piece.run) == 1 else piece.part.k + 1
+        choices = islice(list_choices(shards, piece.part.k), limit)
+        match = await search_in_threads(runtime, piece, choices, self._digests)
+        if match is None:
+            return None
+        for position in await runtime.offload(partial(find_deviating, piece, shards, match.choice)):
+            self._drives[position].report_bad_shard(self._headers[position], "wrong bytes")
+        if piece.is_whole:
+            self._digests = match.digests
+        return match.plain
+
+    def _report_mismatch(self) -> ClusterError:
+        """Has all shards queued for repair, since any may be wrong, and returns the error of the read.
+
+        The status then lists the object, and repair searches to the end.
+        """
+        for position in self._blocks.keys() - self._lost:
+            self._drives[position].report_bad_shard(self._headers[position], _MISMATCH)
+        answered = {*self._blocks, *self._corrupt, *self._absent}
+        has_tried_all = math.comb(len(self._blocks), self._piece.part.k) <= _MOST_CHOICES
+        if len(answered) == len(self._drives) and has_tried_all:
+            return CorruptError("the object is corrupt: its shards do not match its checksums")
+        return UnavailableError("some shards of the object are wrong, and are being repaired")
 
     async def _gather(self, wanted: int) -> None:
         """Reads until it has the blocks of `wanted` positions, and the digests if they are needed, or cannot get more.
@@ -482,6 +437,7 @@ class ChunkRead:
         except ShardMissingError:
             self._buffer.give_back(into)
             self._missing.append(position)
+            self._absent.add(position)
             self._failures[position] = "the shard is missing"
         except DriveError as error:  # the drive has already recorded any corruption
             self._failures[position] = str(error)
@@ -517,78 +473,9 @@ class ChunkRead:
         if plaintext is None:
             stripes, digests = assemble(self._piece, shards)
         else:
-            stripes, digests = _digest_plaintext(self._piece, plaintext)
+            stripes, digests = digest_plaintext(self._piece, plaintext)
         if not self._piece.is_right(digests, self._digests):
             return None
         if self._piece.is_whole:
             self._digests = digests
         return stripes
-
-    def _find_wrong(self, chosen: list[int]) -> list[int]:
-        """Returns the other positions whose blocks differ from what the `chosen` ones, which are correct, imply."""
-        part = self._piece.part
-        codec = codec_for(part.k, part.m, part.codec)
-        others = [position for position in self._blocks if position not in chosen]
-        wrong: set[int] = set()
-        for index, length in enumerate(self._lengths):
-            blocks = {position: self._blocks[position][index] for position in chosen}
-            rebuilt = codec.rebuild(blocks, length, others)
-            wrong |= {
-                position
-                for position, data in zip(others, rebuilt, strict=True)
-                if data != self._blocks[position][index]
-            }
-        return sorted(wrong)
-
-
-def assemble(piece: Piece, shards: Mapping[int, Sequence[memoryview]]) -> tuple[Plain, bytes]:
-    """Decodes the blocks of k positions. Returns the plaintext and its stripe digests, which the caller must verify."""
-    part = piece.part
-    codec = codec_for(part.k, part.m, part.codec)
-    stripes: Plain = []
-    digests: list[bytes] = []
-    for stripe, blocks in zip(piece.run, zip(*shards.values(), strict=True), strict=True):
-        start, stop = piece.shape.stripe_range(stripe)
-        data = codec.decode(dict(zip(shards, blocks, strict=True)), len(blocks[0]))
-        stripes.append(_cut(data, stop - start))
-        digests.append(_digest(stripes[-1]))
-    return stripes, b"".join(digests)
-
-
-def decode_small(piece: Piece, shards: Mapping[int, bytes]) -> Plain | None:
-    """Returns the verified plaintext of a part of one stripe, or None if these shards are too few or wrong."""
-    part = piece.part
-    length = piece.shape.block_bytes(0)
-    usable = [
-        position for position in range(part.k + part.m) if len(shards.get(position, b"")) == length
-    ]
-    if len(usable) < part.k or piece.shape.stripes != 1:
-        return None
-    plain, digests = assemble(
-        piece, {position: [memoryview(shards[position])] for position in usable[: part.k]}
-    )
-    return plain if piece.is_right(digests, None) else None
-
-
-def _digest_plaintext(piece: Piece, padded: memoryview) -> tuple[Plain, bytes]:
-    """Like `assemble`, for stripes that are already in order in one buffer."""
-    step = piece.shape.stripe_bytes
-    plain = padded[: piece.stop - piece.run.start * step]
-    digests = [stripe_digest(plain[start : start + step]) for start in range(0, len(plain), step)]
-    return [[plain]], b"".join(digests)
-
-
-def _cut(blocks: Sequence[memoryview], size: int) -> list[memoryview]:
-    """Returns the first `size` bytes of the blocks, which removes the padding of the last stripe."""
-    pieces: list[memoryview] = []
-    for block in blocks:
-        pieces.append(block[:size])
-        size -= len(pieces[-1])
-    return pieces
-
-
-def _digest(pieces: Sequence[memoryview]) -> bytes:
-    digest = xxhash.xxh3_128()
-    for piece in pieces:
-        digest.update(piece)
-    return digest.digest()

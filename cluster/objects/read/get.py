@@ -35,10 +35,11 @@ from cluster.objects.part_index import (
     index_parts,
 )
 from cluster.objects.read.chunk_buffer import ChunkBuffer
-from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, decode_small
+from cluster.objects.read.chunk_read import ChunkRead
 from cluster.objects.read.client_window import ClientWindow
 from cluster.objects.read.external import ExternalObject
 from cluster.objects.read.fallback import FallbackReader
+from cluster.objects.read.piece import Piece, Plain, decode_small
 from cluster.objects.read.tiered import ColdObject, open_copy
 from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.sharing.referrers import body_ref

@@ -85,9 +85,12 @@ class LocalStore:
         return self.store.context.buffers.used
 
 
-def make_layout(cluster: ClusterId, drives: Sequence[Drive]) -> Layout:
+PROFILE = Profile(DATA, PARITY)
+
+
+def make_layout(cluster: ClusterId, drives: Sequence[Drive], profile: Profile = PROFILE) -> Layout:
     node = NodeEntry(NodeId(1), "n1", supported_level=SUPPORTED_LEVEL)
-    return first_layout(cluster, {node: [one.drive_id for one in drives]}, Profile(DATA, PARITY))
+    return first_layout(cluster, {node: [one.drive_id for one in drives]}, profile)
 
 
 # However busy the machine is, a PUT writes all shards before it returns, and no read is hedged around a damaged one.
@@ -100,16 +103,17 @@ async def open_store(
     *,
     settings: ObjectSettings = PATIENT,
     wrap: Callable[[int, Drive], Drive] = lambda _, drive: drive,
+    profile: Profile = PROFILE,
 ) -> AsyncIterator[LocalStore]:
-    """Opens a store on six directories below `root`, and formats new ones.
+    """Opens a store on one directory below `root` for each shard, and formats new ones.
 
     `wrap` may put a proxy in front of each drive.
     """
     runtime, writes = ThreadRuntime(), WriteCounts(NodeId(1))
-    paths = [root / f"d{index}" for index in range(DRIVES)]
+    paths = [root / f"d{index}" for index in range(profile.k + profile.m)]
     plan = plan_drives(
         [inspect_directory(path) for path in paths],
-        code=f"{DATA}+{PARITY}",
+        code=f"{profile.k}+{profile.m}",
         new_id=lambda: os.urandom(16),
     )
     format_drives(plan, FileOps())
@@ -133,7 +137,7 @@ async def open_store(
             for slot in plan.slots
         ]
         seen: list[Drive] = [wrap(index, drive) for index, drive in enumerate(drives)]
-        layout = make_layout(plan.cluster, drives)
+        layout = make_layout(plan.cluster, drives, profile)
         for drive in drives:
             await drive.layout.keep(layout.epoch, encode_layout(layout))
         clock = HybridClock(runtime.steady_ms, runtime.rng.getrandbits(64))
