@@ -4,7 +4,7 @@ A repair takes these steps, and never changes a record:
 
 1. A drive adds a body to its durable repair queue when it learns of a record whose shard it lacks, or when a read or
    the scrubber finds its shard corrupt.
-2. `shards.ShardRepair` reads the queues of its node's drives, and asks the other drives which of these bodies they
+2. `shards.ShardRepair` reads the `queues` of its node's drives, and asks the other drives which of these bodies they
    lack too. It takes the bodies with the fewest intact shards first. `kept_files` leaves out the shards whose files
    have survived the loss of an index.
 3. It reads the record from a quorum to learn the body's code and checksum. If the body has become garbage, the entry

@@ -12,7 +12,7 @@ from cluster.drives.drive import ANSWERING, Drive
 from cluster.drives.replacement_drive import ReplacementDrive
 from cluster.healing.anti_entropy.missing_rows import find_missed_rows
 from cluster.healing.references import find_queued_part
-from cluster.healing.repair.shards import LackingBody, read_repair_queues
+from cluster.healing.repair.queues import LackingBody, read_repair_queues
 from cluster.healing.row_repair import Copier, for_each
 from cluster.metadata.members import DrivesOf
 from cluster.register.anti_entropy import FindLacking, Lacking

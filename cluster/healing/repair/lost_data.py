@@ -7,7 +7,7 @@ import msgspec
 from cluster.base.errors import QuorumError
 from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey, data_id_hlc
 from cluster.drives.drive import ANSWERING, Drive
-from cluster.healing.repair.shards import LackingBody, read_repair_queues
+from cluster.healing.repair.queues import LackingBody, read_repair_queues
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import healing_ref
 from cluster.metadata.members import DrivesOf

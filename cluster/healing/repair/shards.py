@@ -11,6 +11,7 @@ A repair never changes a record. It only restores shards where the record says t
 
 import math
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 
 import attrs
 import msgspec
@@ -18,29 +19,22 @@ import trio
 
 from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ClusterError, StaleBucketError
-from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, RowKey
+from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey
 from cluster.base.path_sizes import SMALL_WORK
-from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
-from cluster.drives.replacement_drive import ReplacementDrive
+from cluster.drives.drive import Drive
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.drives.window import Window
 from cluster.healing.references import decide_bodies, read_open_parts, read_parts
 from cluster.healing.repair.kept_files import confirm_lacking
+from cluster.healing.repair.queues import LackingBody, read_repair_queues
 from cluster.healing.repair.reconstruction import Rebuilder
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.layout.document import Layout
-from cluster.layout.partitions import Code, KeySpace
-from cluster.layout.position_set import PositionSet
-from cluster.metadata.members import DrivesOf
+from cluster.layout.partitions import KeySpace
 from cluster.objects.context import StoreContext
 from cluster.register.anti_entropy import (
     DropMissingShards,
-    FindLacking,
-    Lacking,
-    ListMissingShards,
-    MissingShard,
-    MissingShardPage,
 )
 from cluster.register.records import Part
 from cluster.register.remote_bodies import BodyVerdict, first_check
@@ -52,11 +46,10 @@ _MAX_SAMPLED = 256
 _LARGE_BYTES = 8 << 20  # a smaller body counts as a fraction of one in `repairs_at_once`
 # The fraction of bodies that a node repairs although another node is responsible, in case that node cannot.
 _TAKEOVER_FRACTION = 0.05
+_PROBE_PERIODS = 2  # more than an ordinary pause lasts, so that only a long one has probes
 
 
 type AfterRound = Callable[[Collection[DataId]], Awaitable[None]]
-# For each position, the bodies whose shard its drive lacks, or None if the drive has not responded.
-type _LackingByPosition = Mapping[int, Collection[DataId] | None]
 
 
 class BeyondRepair(msgspec.Struct, frozen=True):
@@ -64,38 +57,6 @@ class BeyondRepair(msgspec.Struct, frozen=True):
 
     owner: RowKey
     reason: str
-
-
-class LackingBody(msgspec.Struct, frozen=True):
-    """A body from a repair queue, with what the drives of its partition have answered about their shards of it.
-
-    The record has not been read yet, so the body's code is unknown, and it may even be garbage.
-    """
-
-    repair: MissingShard  # its entry in the repair queue
-    partition: PartitionId
-    lacking: Collection[int]  # positions whose drives lack their shard and can accept it
-    # The positions whose present or previous drive has answered, and does not list its shard as missing.
-    holders: PositionSet
-
-    @property
-    def data_id(self) -> DataId:
-        """The id of the body."""
-        return self.repair.data_id
-
-    @property
-    def intact_shards(self) -> int:
-        """The number of intact shards as far as the drives know. It may be too high while the code changes."""
-        return len(self.holders)
-
-    def count_intact(self, code: Code | Part) -> int:
-        """Returns the number of intact shards if the body has this code, and so uses only the first k + m positions."""
-        return len(self.holders & PositionSet.first(code.k + code.m))
-
-    def may_be_unreadable(self, layout: Layout) -> bool:
-        """Returns False if the body has enough shards for every code that it may have."""
-        codes = layout.stored_codes(layout.partition(self.partition))
-        return any(self.count_intact(code) < code.k for code in codes)
 
 
 @attrs.define
@@ -106,6 +67,11 @@ class RepairCount:
     bytes: int = 0  # of those shards
     dropped: int = 0  # queue entries for bodies to which no record refers any more
     unrepairable: dict[DataId, RowKey] = attrs.field(factory=dict)  # bodies and their keys
+
+    @property
+    def done(self) -> int:
+        """A number that grows whenever this process shortens a repair queue."""
+        return self.shards + self.dropped
 
     def may_be_lost(self, data_id: DataId) -> bool:
         """Returns whether the repair of a body has failed, or so many have that not all are remembered."""
@@ -123,131 +89,6 @@ class _Lookup:
 
     parts: dict[DataId, Part] = attrs.field(factory=dict)  # the bodies to which a record refers
     garbage: list[DataId] = attrs.field(factory=list)  # those to which none ever will
-
-
-def rank_bodies(
-    partition: PartitionId,
-    repairs: Mapping[DataId, MissingShard],
-    answers: _LackingByPosition,
-    writable: Collection[int],
-    previous_answers: _LackingByPosition,
-) -> list[LackingBody]:
-    """Combines the drives' answers about the queued bodies of one partition. The most endangered bodies come first.
-
-    Args:
-        partition: The partition of the bodies.
-        repairs: Their entries in the repair queues.
-        answers: What the drive of each position lacks.
-        writable: The positions whose drives can accept shards.
-        previous_answers: What the previous drives lack, for the positions whose shards are still moving.
-    """
-
-    def has_shard(answer: Collection[DataId] | None, data_id: DataId) -> bool:
-        return answer is not None and data_id not in answer
-
-    bodies = []
-    for data_id, repair in repairs.items():
-        lacking = []
-        holders = []
-        for position, answer in sorted(answers.items()):
-            if position in writable and answer is not None and data_id in answer:
-                lacking.append(position)
-            if has_shard(answer, data_id) or has_shard(previous_answers.get(position), data_id):
-                holders.append(position)
-        bodies.append(LackingBody(repair, partition, lacking, PositionSet.of(holders)))
-    return sorted(bodies, key=lambda body: body.intact_shards)
-
-
-async def read_repair_queues(
-    copier: Copier,
-    drives_of: DrivesOf,
-    queues_of: Sequence[Drive],
-    after: DataId,
-    without: Collection[DriveId] = (),
-) -> tuple[list[LackingBody], DataId | None, bool]:
-    """Reads a page of some drives' repair queues, and asks the drives of these bodies which shards they lack.
-
-    The page begins behind the data id `after`, in the queues of the drives `queues_of`. The drives in `without` are
-    not asked what they lack, and count as if they had no shards.
-
-    Returns:
-        The bodies, those with the fewest intact shards first; the value of `after` for the next page, or None after
-        the last page; and whether the queues of all drives in service were read.
-    """
-    request = ListMissingShards(
-        after=after, limit=copier.settings.rows, epoch=copier.epoch, key_space=copier.key_space
-    )
-    asked = [(drive, request) for drive in queues_of if drive.state in ANSWERING]
-    pages = [page for page in await copier.ask_each(asked) if isinstance(page, MissingShardPage)]
-    end = min((page.next for page in pages if page.next is not None), default=None)
-    repairs: dict[PartitionId, dict[DataId, MissingShard]] = {}
-    for page in pages:
-        for repair in page.repairs:
-            # Entries beyond the shortest page are left for the next call.
-            if end is None or repair.data_id <= end:
-                repairs.setdefault(copier.locate(repair.owner), {})[repair.data_id] = repair
-    drives_by_partition = {partition: drives_of(partition) for partition in repairs}
-    lacking = await _find_lacking(copier, repairs, drives_by_partition, without)
-    bodies: list[LackingBody] = []
-    for partition, drives in drives_by_partition.items():
-        answers = {position: lacking.get(drive.drive_id) for position, drive in enumerate(drives)}
-        previous_answers = {
-            position: lacking.get(drive.previous.drive_id)
-            for position, drive in enumerate(drives)
-            if isinstance(drive, ReplacementDrive)
-        }
-        writable = [position for position, drive in enumerate(drives) if _accepts_repairs(drive)]
-        bodies += rank_bodies(partition, repairs[partition], answers, writable, previous_answers)
-    return sorted(bodies, key=lambda body: body.intact_shards), end, len(pages) == len(asked)
-
-
-def _accepts_repairs(drive: Drive) -> bool:
-    """Returns whether this node can write a shard to the drive. Only its own node may use a full drive's reserve."""
-    is_local = not drive.cost
-    return drive.state in STAGING or (drive.state in FULL and is_local)
-
-
-async def _find_lacking(
-    copier: Copier,
-    bodies_by_partition: Mapping[PartitionId, Collection[DataId]],
-    drives_by_partition: Mapping[PartitionId, Sequence[Drive]],
-    without: Collection[DriveId],
-) -> dict[DriveId, set[DataId]]:
-    """Asks each drive once about the bodies of all its partitions, and returns what those that respond lack."""
-    drives = dict[DriveId, Drive]()
-    partitions_by_drive = dict[DriveId, tuple[PartitionId, ...]]()
-    for partition, members in drives_by_partition.items():
-        previous_drives = [
-            drive.previous for drive in members if isinstance(drive, ReplacementDrive)
-        ]
-        for drive in (
-            *members,
-            *(previous for previous in previous_drives if previous.state in ANSWERING),
-        ):
-            if drive.drive_id not in without:
-                drives[drive.drive_id] = drive
-                partitions_by_drive[drive.drive_id] = (
-                    *partitions_by_drive.get(drive.drive_id, ()),
-                    partition,
-                )
-    # Drives with the same partitions share one request.
-    requests = {
-        partitions: FindLacking(
-            data=[
-                data_id for partition in partitions for data_id in bodies_by_partition[partition]
-            ],
-            epoch=copier.epoch,
-        )
-        for partitions in set(partitions_by_drive.values())
-    }
-    replies = await copier.ask_each(
-        [(drives[drive_id], requests[partitions_by_drive[drive_id]]) for drive_id in drives]
-    )
-    return {
-        drive_id: set(reply.data)
-        for drive_id, reply in zip(drives, replies, strict=True)
-        if isinstance(reply, Lacking)
-    }
 
 
 @attrs.define
@@ -316,23 +157,59 @@ class ShardRepair:
         watch = ActivityWatch(self._switch.activity)
         while True:
             begun = trio.current_time()
-            before = (self.count.shards, self.count.dropped)
+            layout = self._layout()
+            done_before = self.count.done
             self._unreferenced.clear()
             self._queued_last_round = self._queued_this_round
             self._queued_this_round = set()
             await self.repair_all()
             await after_round(self._unreferenced)
-            is_idle = before == (self.count.shards, self.count.dropped)
+            is_idle = self.count.done == done_before
             # With an empty queue, a round is slow only because of the load, and a move may wait for the next one.
             seconds = trio.current_time() - begun if self._queued_this_round else 0.0
             delay = pacing.delay_after(seconds, is_idle=is_idle)
             delay *= 1 + self._runtime.rng.random() / 2  # so that the nodes do not run in step
-            layout = self._layout()
-            if not self._may_have_work:
+            if not self._may_have_work and self._layout() is layout:
                 await watch.rest()
-            if self._layout() is layout:
-                with trio.move_on_after(delay):
-                    await wait_for_layout()
+            await self.pause(delay, layout, wait_for_layout)
+
+    async def pause(
+        self, seconds: float, layout: Layout, wait_for_layout: Callable[[], Awaitable[None]]
+    ) -> None:
+        """Waits between two rounds, until the time has passed, `layout` is outdated, or the queues have changed.
+
+        A long pause follows rounds in which nothing could be repaired. It tries one queued body from time to time,
+        because the bodies may have been deleted since, or a drive may have returned.
+        """
+        end = trio.current_time() + seconds
+        pacing = RoundPacing(_PROBE_PERIODS * self._settings.repair_seconds)
+        delay = pacing.period_seconds
+        after: DataId | None = NO_DATA_ID
+        while after is not None and self._layout() is layout:
+            with trio.move_on_at(min(end, trio.current_time() + delay)):
+                await wait_for_layout()
+                return
+            begun = trio.current_time()
+            if begun >= end:
+                return
+            with suppress(ClusterError):
+                after = await self._probe_queues(after)
+            delay = pacing.delay_after(trio.current_time() - begun, is_idle=True)
+
+    async def _probe_queues(self, after: DataId) -> DataId | None:
+        """Tries to repair the next queued body. Returns where to go on, or None if a round is worthwhile now."""
+        await self._switch.wait_running()
+        settings = attrs.evolve(self._settings, rows=1)
+        copier = Copier(self._context.registers, KeySpace.OBJECTS, settings)
+        bodies, following, _ = await read_repair_queues(
+            copier, self._context.drives_of, self._own_drives(), after
+        )
+        is_empty = after == NO_DATA_ID and following is None
+        done_before = self.count.done
+        await self._repair_bodies(copier, bodies)
+        if is_empty or self.count.done > done_before:
+            return None
+        return following or NO_DATA_ID
 
     async def repair_all(self) -> None:
         """Processes the repair queues of this node's drives once.

@@ -17,7 +17,8 @@ from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.shards.extents import locate_file
 from cluster.healing.repair.giving_up import GivingUp
-from cluster.healing.repair.shards import BeyondRepair, RoundPacing, ShardRepair, rank_bodies
+from cluster.healing.repair.queues import rank_bodies
+from cluster.healing.repair.shards import BeyondRepair, RoundPacing, ShardRepair
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.partitions import KeySpace
@@ -301,6 +302,17 @@ def test_the_most_endangered_bodies_come_first():
 def test_only_a_queue_that_stays_expensive_delays_the_next_round(rounds, delay):
     pacing = RoundPacing(2.0)
     assert [pacing.delay_after(spent, is_idle=idle) for spent, idle in rounds][-1] == delay
+
+
+async def test_a_long_pause_ends_when_the_queue_can_be_shortened(tmp_path):
+    async with world(tmp_path) as w:
+        await put_damaged(w, noise(600_000), [1000] * 3)
+        repair = ShardRepair(w.local.store.context, HealingSettings(repair_seconds=0.01), w.switch)
+        await repair.repair_all()
+        await GivingUp(w.local.store, w.bucket, b"key", ()).delete_version(None)
+        with trio.fail_after(60):
+            await repair.pause(3600, w.local.store.context.layout(), trio.sleep_forever)
+        assert await w.missing_shards() == 0
 
 
 async def put_damaged(w: World, data: bytes, offsets: list[int], *, is_readable=False) -> None:
