@@ -60,7 +60,7 @@ async def create_upload(
     runtime = context.runtime
     registers = context.registers
     ref = context.key_ref(bucket, key)
-    registers.members_for(ref).require_free_space()
+    await context.full_drives.require_record_space(registers.members_for(ref))
     upload_id = UploadId(runtime.rng.randbytes(16))
     upload = Upload(upload_id, BALLOT_ZERO, attributes, runtime.wall_ms())
     mutation = OpenUpload(upload=upload)

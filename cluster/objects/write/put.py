@@ -111,7 +111,7 @@ class _Put:
         is_copy = request.same_as is not None
         size = 0 if is_copy else await _fill(request.source, memoryview(head))
         members = context.registers.members_for(self._ref)
-        members.require_free_space()
+        await context.full_drives.require_record_space(members)
         # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
         fits_into_record = size == 0 or (size <= INLINE_LIMIT and members.takes_inline)
         is_inline = fits_into_record and self._upload_id is None and not is_copy

@@ -163,7 +163,11 @@ async def _store(write: _BodyWrite, head: bytes | bytearray) -> tuple[Part, Body
         needs_all_drives=request.needs_all_drives,
         left_out=write.left_out,
     )
-    target = choice.first()
+    try:
+        target = choice.first()
+    except StorageFullError:
+        await context.full_drives.wait_for_collection(context.drives_of(partition))
+        target = choice.first()
     intake = Intake(write.ticket, request.source, head, context.settings.client_seconds)
 
     first = await _receive_first(write, intake, target)

@@ -302,8 +302,12 @@ class IndexedDrive(ABC):
         jobs = [*self._list_jobs(), (settings.flags_seconds, self._write_chosen_flags)]
         if self._scrubber:
             jobs.append((settings.free_seconds, self._scrubber.run))
-        garbage = Follower(settings.collect_seconds, self.garbage.run, self.garbage.has_work)
-        await self.periodic.run(self.check_location, [*self._list_followers(), garbage], jobs)
+        followers = [
+            *self._list_followers(),
+            Follower(settings.collect_seconds, self.garbage.run, self.garbage.has_work),
+            Follower(settings.free_seconds, self.garbage.free_space, self.garbage.can_free_space),
+        ]
+        await self.periodic.run(self.check_location, followers, jobs)
 
     @property
     def state(self) -> DriveState:

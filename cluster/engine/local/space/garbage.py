@@ -43,7 +43,7 @@ class RecentBodies:
 
 
 class GarbageCollector:
-    """The throttled garbage collector of one drive. Call `run` periodically."""
+    """The throttled garbage collector of one drive. Call `run` and `free_space` periodically."""
 
     def __init__(
         self,
@@ -123,9 +123,15 @@ class GarbageCollector:
         """Returns whether `run` may have something to do within `guard_seconds`, even if nothing is committed."""
         if self._rows.is_searching:
             return True
-        if self._needs_space():
-            return self._rows.may_have_garbage
         return self._rows.may_be_due(self._early_ms + int(1000 * self._settings.guard_seconds))
+
+    def can_free_space(self) -> bool:
+        """Returns whether `free_space` may have something to do."""
+        return self._needs_space() and self._rows.may_have_garbage
+
+    async def free_space(self) -> None:
+        """Removes garbage that nobody reads while the drive or its journal is short of space. Raises as `run`."""
+        await self._remove_unread(self._needs_space, _YOUNG_MS)
 
     def _needs_space(self) -> bool:
         return self._space.is_short or self._space.lacks_journal_space()
@@ -136,13 +142,8 @@ class GarbageCollector:
         return self._settings.read_grace_ms - self.grace_ms
 
     async def run(self) -> None:
-        """Removes all garbage that is due, and goes on while bodies are being recoded. Raises DriveError or OSError.
-
-        While the drive or its journal is short of space, it also removes garbage that is not yet due, provided that
-        nobody reads it.
-        """
+        """Removes all garbage that is due, and goes on while bodies are being recoded. Raises DriveError or OSError."""
         await self._collect_due()
-        await self._remove_unread(self._needs_space, _YOUNG_MS)
         while self._rows.is_recoding:
             await trio.sleep(_RECODING_SECONDS)
             await self._collect_due()
