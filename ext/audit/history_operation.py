@@ -32,7 +32,7 @@ async def _get_history(context: AdminContext, request: GetHistory) -> HistoryPag
 
 async def _search_here(node: Node, request: GetHistory) -> HistoryPage:
     name = name_of(node.layout, node.core.me)
-    problems = [f"{name} cannot write its history: {why}" for why in await _wait_settled(node)]
+    problems = [f"{name} cannot write its history: {why}" for why in await wait_settled(node)]
     search = HistorySearch(node.state_disk.state.path / HISTORY, request)
     reach = []
     for part in dict.fromkeys(request.parts or HISTORY_PARTS):
@@ -51,7 +51,7 @@ async def _search_here(node: Node, request: GetHistory) -> HistoryPage:
     )
 
 
-async def _wait_settled(node: Node) -> set[str]:
+async def wait_settled(node: Node) -> set[str]:
     """Waits until the files have what has just happened, and returns why processes cannot write them."""
     deadline = trio.current_time() + _SETTLE_SECONDS
     while True:

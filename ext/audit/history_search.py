@@ -6,7 +6,7 @@ not rely on the order of the lines, because several processes write them, and a 
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
 from io import BufferedReader
@@ -30,7 +30,7 @@ _FIRST_TIME = datetime.min.replace(tzinfo=UTC)
 _LAST_TIME = datetime.max.replace(tzinfo=UTC)
 # A quote within a text is escaped, so no user's text can look like one of these.
 _SECOND = re.compile(rb'"time":"(.{19})')
-_LOSS = b'"kind":"lost"'
+LOSS_MARK = b'"kind":"lost"'
 _DECODER = msgspec.json.Decoder[HistoryRecord](HistoryRecord)
 
 
@@ -78,29 +78,17 @@ class HistorySearch:
 
     async def search(self, part: HistoryPart) -> datetime | None:
         """Adds the matches of a part to `found`. Returns the time from which the part is complete, if that is known."""
-        with ExitStack() as stack:
-            paths = list_files(self._directory, part)
-            files, is_full = await trio.to_thread.run_sync(_open_all, stack, paths)
-            data = b""
-            for file in files:
-                data = await trio.to_thread.run_sync(file.read)
-                for block in _split_backwards(data):
-                    self._search_block(block)
-                    await trio.lowlevel.checkpoint()
-        if is_full:  # older files have been dropped
-            oldest = next(_decode(data[:_BLOCK_BYTES].splitlines()), None)
-            return None if oldest is None else oldest.time
-        return await trio.to_thread.run_sync(_read_begun, self._directory)
+        return await scan_history(self._directory, part, self._search_block)
 
     def _search_block(self, block: bytes) -> None:
         if not self._may_match(block) or not self._has_wanted_time(block):
             return
-        records = _decode(filter(self._may_match, block.splitlines()))
+        records = decode_records(filter(self._may_match, block.splitlines()))
         if matches := [record for record in records if self._is_wanted(record)]:
             self.found = merge_found([self.found, FoundHistory(matches)])
 
     def _may_match(self, lines: bytes) -> bool:
-        if not self._needles or _LOSS in lines:
+        if not self._needles or LOSS_MARK in lines:
             return True
         lowered = lines.lower()
         return all(needle in lowered for needle in self._needles)
@@ -118,6 +106,28 @@ class HistorySearch:
         if not (request.since or record.time) <= record.time <= (request.until or record.time):
             return False
         return isinstance(record, LostRecord) or is_match(record, self._filters)
+
+
+async def scan_history(
+    directory: Path, part: HistoryPart, visit: Callable[[bytes], None]
+) -> datetime | None:
+    """Calls `visit` with blocks of whole lines of a part, beginning with the newest. Raises OSError.
+
+    Returns the time from which the part is complete, if that is known.
+    """
+    with ExitStack() as stack:
+        paths = list_files(directory, part)
+        files, is_full = await trio.to_thread.run_sync(_open_all, stack, paths)
+        data = b""
+        for file in files:
+            data = await trio.to_thread.run_sync(file.read)
+            for block in _split_backwards(data):
+                visit(block)
+                await trio.lowlevel.checkpoint()
+    if is_full:  # older files have been dropped
+        oldest = next(decode_records(data[:_BLOCK_BYTES].splitlines()), None)
+        return None if oldest is None else oldest.time
+    return await trio.to_thread.run_sync(_read_begun, directory)
 
 
 def _list_needles(request: GetHistory) -> list[bytes]:
@@ -155,7 +165,7 @@ def _split_backwards(data: bytes) -> Iterator[bytes]:
         end = start
 
 
-def _decode(lines: Iterable[bytes]) -> Iterator[HistoryRecord]:
+def decode_records(lines: Iterable[bytes]) -> Iterator[HistoryRecord]:
     """Passes over a line that a crash has torn."""
     for line in lines:
         try:

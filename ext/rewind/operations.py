@@ -14,8 +14,9 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.fair_budget import fixed_budget, holding
 from cluster.base.requesters import on_behalf_of
 from cluster.base.supervision import Background
-from cluster.node.core import Core
 from ext.admitted_listing import admit_listing
+from ext.rewind.dates import calibrate_dates
+from ext.rewind.deleted_versions import find_deleted_versions
 from ext.rewind.pages import Rewinder, open_rewinder
 from s3.delegation import DelegatedS3
 from s3.service import requester_of
@@ -37,10 +38,13 @@ def rewind_operations(find_s3: Callable[[], DelegatedS3]) -> list[AdminOperation
     ) -> AsyncIterator[Rewinder]:
         s3 = find_s3()
         request = await admit_listing(s3, context, bucket, prefix, "versions")
-        date_of_hybrid = _calibrate_dates(context.node.core)
+        date_of_hybrid = calibrate_dates(context.node.core)
+        find_deleted = partial(find_deleted_versions, context)
         with on_behalf_of(requester_of(request.identity, request.head, request.route)):
             async with holding(slots, seconds=_WAIT_SECONDS):
-                yield await open_rewinder(s3.context, request, prefix, to_ms, date_of_hybrid)
+                yield await open_rewinder(
+                    s3.context, request, prefix, to_ms, date_of_hybrid, find_deleted
+                )
 
     async def plan(context: AdminContext, request: api.PlanRewind) -> api.RewindPlan:
         if (request.to_ms is None) == (request.ago_seconds is None):
@@ -67,7 +71,11 @@ def rewind_operations(find_s3: Callable[[], DelegatedS3]) -> list[AdminOperation
         page = await running.wait_for(name, work, context.node.core.detached_tasks)
         return api.RewindPage([], 0, request.after) if page is None else page
 
-    return [AdminOperation(api.PlanRewind, plan), AdminOperation(api.RewindBucket, rewind)]
+    return [
+        AdminOperation(api.PlanRewind, plan),
+        AdminOperation(api.RewindBucket, rewind),
+        AdminOperation(api.GetDeletedVersions, find_deleted_versions),
+    ]
 
 
 @attrs.define
@@ -116,11 +124,3 @@ class RunningPages:
         if not page.is_fetched.is_set():
             page.is_fetched.set()
             del self._pages[name]
-
-
-def _calibrate_dates(core: Core) -> Callable[[int], int]:
-    """Returns a function that dates a hybrid time. It is exact for the times since the last leap of that clock."""
-    history = core.clock_watch.history()
-    # The history ignores leaps of up to MAX_SKEW_MS, such as that of a restart.
-    error_ms = history.latest_date_ms(core.clock.tick().hlc) - core.runtime.wall_ms()
-    return lambda hybrid_ms: history.latest_date_ms(hybrid_ms) - error_ms

@@ -1,14 +1,14 @@
 """Plans or carries out the rewind of one page of keys. No state is kept between pages, so each can be repeated."""
 
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 import attrs
 import trio
 from msgspec.structs import replace
 
 from cluster.admin.api.base import AdminError
-from cluster.admin.api.rewind import RewindPage, RewoundKey
+from cluster.admin.api.rewind import DeletedVersions, GetDeletedVersions, RewindPage, RewoundKey
 from cluster.base.errors import (
     ClusterError,
     NotFoundError,
@@ -17,14 +17,15 @@ from cluster.base.errors import (
 )
 from cluster.base.supervision import run_for_each
 from cluster.objects.model import Bucket, HeadIs, Version, VersionListing, VersionPosition
+from ext.rewind.dates import utc_text
 from ext.rewind.permissions import authorize_change
 from ext.rewind.restoring import Restoration
 from ext.rewind.timeline import (
+    DELETED_BY_ID,
     KeyTimeline,
     PointInTime,
     explain_impossible,
     is_overlapping,
-    utc_text,
 )
 from s3.buckets.history import find_horizons
 from s3.buckets.settings import settings_of
@@ -43,6 +44,18 @@ _WRITTEN_MEANWHILE = "a client has written it since the plan was made"
 _LATER_TAGS = "its tags were replaced after that time, and the former ones are not kept"
 _DAMAGED = "its metadata is damaged: see `storectl heal status`"
 
+type FindDeleted = Callable[[GetDeletedVersions], Awaitable[DeletedVersions]]
+
+
+@attrs.frozen
+class _Page:
+    """The keys up to `last`, or to the end if that is None. `problems` are those that cannot be compared."""
+
+    timelines: list[KeyTimeline]
+    problems: dict[bytes, str]
+    last: bytes | None
+    gaps: Sequence[str]
+
 
 @attrs.frozen
 class Rewinder:
@@ -55,6 +68,7 @@ class Rewinder:
     request: S3Request
     point: PointInTime
     prefix: str
+    find_deleted: FindDeleted
 
     async def plan(self, after: str) -> RewindPage:
         """Returns what `run` would do."""
@@ -67,7 +81,7 @@ class Rewinder:
     def list_notes(self) -> list[str]:
         """Returns the consequences that the list of keys does not show."""
         settings = settings_of(self.point.bucket)
-        notes = ["Versions that were deleted by their id leave no trace, and cannot be restored."]
+        notes = []
         if self.point.precedes_bucket:
             notes.append(
                 "That time precedes the copying of this bucket. Unless it was restored from a backup, what the other "
@@ -86,7 +100,8 @@ class Rewinder:
     async def _visit_page(
         self, after: str, visit: Callable[[KeyTimeline], Awaitable[RewoundKey | None]]
     ) -> RewindPage:
-        timelines, damaged, has_more = await self._read_page(after)
+        page = await self._read_page(after)
+        timelines = page.timelines
         results: list[RewoundKey] = []
         deadline = math.inf
         begun = 0
@@ -104,13 +119,33 @@ class Rewinder:
 
         await run_for_each(timelines, visit_in_time, _KEYS_AT_ONCE)
         unchanged = begun - len(results)
-        last = timelines[begun - 1].key if has_more or begun < len(timelines) else None
-        of_page = [key for key in damaged if last is None or key < last]
-        results += [RewoundKey(key.decode(), "none", problem=_DAMAGED) for key in of_page]
+        last = timelines[begun - 1].key if begun < len(timelines) else page.last
+        results += [
+            RewoundKey(key.decode(), "none", problem=problem)
+            for key, problem in page.problems.items()
+            if last is None or key <= last
+        ]
         results.sort(key=lambda result: result.key)
-        return RewindPage(results, unchanged, None if last is None else last.decode())
+        return RewindPage(results, unchanged, None if last is None else last.decode(), page.gaps)
 
-    async def _read_page(self, after: str) -> tuple[list[KeyTimeline], list[bytes], bool]:
+    async def _read_page(self, after: str) -> _Page:
+        """Lists the next keys, and then asks which have lost versions, so that no earlier deletion is missed."""
+        timelines, damaged, has_more = await self._list_keys(after)
+        bucket = self.point.bucket
+        deleted = await self.find_deleted(
+            GetDeletedVersions(bucket.name, self.point.to_ms, bucket.created_ms, self.prefix, after)
+        )
+        orders = {key.encode(): order for key, order in deleted.orders.items()}
+        for timeline in timelines:
+            timeline.deleted_order = orders.pop(timeline.key, b"")
+        last = timelines[-1].key if has_more else None
+        if deleted.last is not None and (last is None or deleted.last.encode() < last):
+            last = deleted.last.encode()
+            timelines = [timeline for timeline in timelines if timeline.key <= last]
+        problems = dict.fromkeys(orders, DELETED_BY_ID) | dict.fromkeys(damaged, _DAMAGED)
+        return _Page(timelines, problems, last, deleted.gaps)
+
+    async def _list_keys(self, after: str) -> tuple[list[KeyTimeline], list[bytes], bool]:
         """Returns the next keys, those among them that cannot be read, and whether more may follow."""
         position = VersionPosition(after.encode() + b"\0" if after else b"")
         timelines: list[KeyTimeline] = []
@@ -244,6 +279,7 @@ async def open_rewinder(
     prefix: str,
     to_ms: int,
     date_of_hybrid: Callable[[int], int],
+    find_deleted: FindDeleted,
 ) -> Rewinder:
     """Returns the rewind of the request's bucket. Raises AdminError (409) if its state at `to_ms` cannot be known."""
     bucket = await request.access.bucket(request.bucket)
@@ -258,7 +294,7 @@ async def open_rewinder(
     )
     if refusal := explain_impossible(point, prefix):
         raise AdminError(409, refusal)
-    return Rewinder(context, request, point, prefix)
+    return Rewinder(context, request, point, prefix, find_deleted)
 
 
 def _is_written_after(version: Version, hybrid_ms: int) -> bool:

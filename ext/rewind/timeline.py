@@ -1,19 +1,20 @@
 """Finds the version that a key had at an earlier time, and decides whether it can be trusted, without I/O."""
 
 from collections.abc import Callable, Sequence
-from datetime import UTC, datetime
 
 import attrs
 
 from cluster.base.clock import MAX_SKEW_MS
 from cluster.objects.model import Bucket, Version, Versioning
+from ext.rewind.dates import utc_text
 from s3.buckets.history import Horizon, history_of
 from s3.buckets.ownership import ownership_of
 from s3.buckets.settings import settings_of
 from s3.encryption.digests import is_encrypted
 from s3.encryption.segments import CUSTOMER
 from s3.objects.metadata import decode
-from s3.protocol.dates import MAX_DATE_SECONDS
+
+DELETED_BY_ID = "a version that may have been current at that time was deleted by its id"
 
 
 @attrs.frozen(kw_only=True)
@@ -54,6 +55,7 @@ class KeyTimeline:
     key: bytes
     head: Version
     earlier: Version | None = None  # the version or delete marker that was current at that time
+    deleted_order: bytes = b""  # see DeletedVersions; empty if the key is not among them
     _later_count: int = 0
     _has_later_null: bool = False
     _has_future_date: bool = False
@@ -103,6 +105,8 @@ class KeyTimeline:
         misdated_ms = earlier.misdated_ms if earlier is not None and is_local else 0
         if self._has_future_date or point.to_ms < misdated_ms <= point.now_ms:
             return "a wrong clock has dated some of its versions"
+        if self.deleted_order > (b"" if earlier is None else earlier.order):
+            return DELETED_BY_ID
         if self._has_later_null:
             return "it was written without versioning since, which may have replaced its version of that time"
         if earlier is None and point.precedes_bucket:
@@ -157,12 +161,6 @@ def explain_impossible(point: PointInTime, prefix: str) -> str:
 def is_overlapping(prefix: str, other: str) -> bool:
     """Returns whether a key can begin with both prefixes."""
     return prefix.startswith(other) or other.startswith(prefix)
-
-
-def utc_text(time_ms: int) -> str:
-    """Formats a time for a message. It is rounded up to a second, so that a limit is itself a valid time."""
-    seconds = min(-(-time_ms // 1000), MAX_DATE_SECONDS)
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def _appearance_of(bucket: Bucket, version: Version, *, with_class: bool) -> tuple[object, ...]:

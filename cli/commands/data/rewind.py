@@ -31,6 +31,7 @@ class _Tally:
     size: int = 0
     unchanged: int = 0
     problems: int = 0
+    gaps: set[str] = attrs.field(factory=set)
 
     @property
     def changes(self) -> int:
@@ -38,6 +39,9 @@ class _Tally:
 
     def add(self, page: api.RewindPage) -> None:
         self.unchanged += page.unchanged
+        for gap in sorted(set(page.gaps) - self.gaps):
+            self.gaps.add(gap)
+            paragraph(f"A deletion of a version by its id may go unnoticed, because {gap}.")
         for key in page.keys:
             self.actions[key.action] += 1
             self.size += key.size
@@ -88,7 +92,8 @@ def bucket_rewind(
     """Return a versioned bucket to its state at an earlier time.
 
     It shows its plan, and then copies earlier versions and adds delete markers for the keys that differ. Nothing is
-    removed, so a second rewind undoes it. The status is 1 if a key does not get its earlier state.
+    removed, so a second rewind undoes it. The status is 1 if a key does not get its earlier state, or if that
+    cannot be ruled out.
     """
     first = call_node(state, _first_request(name, prefix, to))
     scope = f"bucket {name}" + (f", prefix {prefix!r}," if prefix else "")
@@ -140,6 +145,11 @@ def _run_rewind(state: Path | None, request: api.RewindBucket, total: int) -> _T
 def _fail_for_problems(tally: _Tally, predicate: str) -> None:
     if tally.problems:
         fail(f"{plural(tally.problems, 'key')} {predicate}: see the reasons above", exits.FAILED)
+    if tally.gaps:
+        fail(
+            "a key may not get its earlier state, because not all deletions since then are known",
+            exits.FAILED,
+        )
 
 
 def _first_request(name: str, prefix: str, time: str) -> api.PlanRewind:

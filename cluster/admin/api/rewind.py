@@ -1,5 +1,6 @@
 """Messages about returning a versioned bucket to its state at an earlier time."""
 
+from collections.abc import Sequence
 from typing import Annotated, Literal
 
 import msgspec
@@ -26,6 +27,8 @@ class RewindPage(AdminResponse, frozen=True):
     keys: list[RewoundKey]
     unchanged: int
     after: str | None  # for the request of the next page; null at the end
+    # Why a version may have been deleted by its id unnoticed, so that any key may get a wrong state.
+    gaps: Sequence[str] = ()
 
 
 class RewindPlan(AdminResponse, frozen=True):
@@ -67,5 +70,26 @@ class RewindBucket(AdminRequest[RewindPage], frozen=True):
     bucket: Name
     to_ms: _Milliseconds
     planned: _Milliseconds
+    prefix: _Key = ""
+    after: _Key = ""
+
+
+class DeletedVersions(AdminResponse, frozen=True):
+    """The keys of which versions were deleted by their ids since a time, unless these were written after that time."""
+
+    orders: dict[str, bytes]  # for each key, the highest order key that such a version may have had
+    last: str | None = None  # the result covers the keys up to this one, or all if it is null
+    gaps: Sequence[str] = ()  # as in RewindPage
+
+
+class GetDeletedVersions(AdminRequest[DeletedVersions], frozen=True):
+    """Searches this node's history for a page of RewindBucket."""
+
+    route = "GET /bucket/rewind/deletions"
+    audience = "local"
+    is_forwardable = True
+    bucket: Name
+    since_ms: _Milliseconds
+    created_ms: _Milliseconds  # of the bucket, before which the history is not needed
     prefix: _Key = ""
     after: _Key = ""

@@ -131,6 +131,27 @@ def test_times(node, monkeypatch, to, status, message):
     assert message in text_output(node, "bucket", "rewind", "times", "--to", to, status=status)
 
 
+def test_keys_that_have_lost_a_version_by_its_id_are_named_and_left_alone(node):
+    def send(method, key, body=b""):
+        return send_s3(node.state, method, "purged", key, body=body).headers["x-amz-version-id"]
+
+    create(node, "purged", {"outdated": b"old", "revived": b"erased"})
+    ids = {key: send("PUT", key, b"wanted") for key in ("outdated", "right", "vanished")}
+    ids |= {"revived": send("DELETE", "revived"), "tidied": send("PUT", "tidied", b"old")}
+    write(node, "purged", {"tidied": b"wanted"})
+    to = mark()
+    for key, version in ids.items():
+        send_s3(node.state, "DELETE", "purged", key, query={"versionId": version})
+    write(node, "purged", {"right": b"wanted", "tidied": b"new"})
+    before = contents(node, "purged")
+
+    done = node.storectl("bucket", "rewind", "purged", to, "--yes")
+    assert done.returncode == exits.FAILED
+    named = set(re.findall(r"skip +(\w+): .* deleted by its id", done.stdout))
+    assert named == {"outdated", "revived", "right", "vanished"}
+    assert contents(node, "purged") == before | {"tidied": b"wanted"}
+
+
 def test_a_full_quota_is_named_and_a_repetition_completes_the_rewind(node):
     create(node, "full", {"k": bytes(1000)})
     command = ("bucket", "rewind", "full", mark(), "--yes")
@@ -244,6 +265,10 @@ def test_a_rewind_that_is_killed_halfway_can_be_repeated(node, tmp_path, victim)
     else:
         process.kill()
     assert count_versions(node, victim) < 1800
-    run_printed(output.read_text(), "continue with")
+    _, *continuation = shlex.split(re.search("continue with.*\n(.*)", output.read_text())[1])
+    done = run_forked([*continuation, "--yes"], os.environ)
+    # A crash may have kept deletions out of the history, so the result cannot be vouched for.
+    assert done.returncode == (exits.FAILED if victim == "node" else exits.OK)
+    assert ("has a gap" in done.stdout) == (victim == "node")
     assert contents(node, victim) == dict.fromkeys(keys, b"old")
     assert count_versions(node, victim) == 1800

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.rewind import RewindPage
 from cluster.base.supervision import Background
+from cluster.register.keys import LAST_ORDER
 from ext.rewind.operations import RunningPages
 from s3.buckets.history import find_horizons
 from s3.buckets.settings import settings_of
@@ -333,3 +334,20 @@ async def test_a_copy_does_not_take_a_restored_foreign_etag_for_its_md5(tmp_path
         assert (await bucket.ask("HEAD", "k")).headers["etag"] == f'"{foreign}"'
         copied = await bucket.ask("PUT", "copy", headers={"x-amz-copy-source": "bkt/k"})
         assert copied.text("ETag") == etag(body)
+
+
+async def test_each_key_that_has_lost_a_version_is_named_once_in_any_page():
+    bucket = await RewindableBucket().create()
+    kept = [f"{number:04}" for number in range(0, 2400, 400)]
+    for key in kept:
+        await bucket.ask("PUT", key, b"old")
+    then = await bucket.mark()
+    for key in (*kept, "other"):
+        await bucket.ask("PUT", key, b"new")
+    bucket.deleted = {f"{number:04}": LAST_ORDER for number in range(2100)}
+    keys = await bucket.rewind(then)
+    assert [(one.key, one.action) for one in keys] == [
+        *((key, "none") for key in bucket.deleted),
+        ("other", "delete"),
+    ]
+    assert await bucket.read_bodies() == dict.fromkeys(kept, b"new")

@@ -8,7 +8,8 @@ from urllib.parse import unquote
 
 import trio
 
-from cluster.admin.api.rewind import RewoundKey
+from cluster.admin.api.rewind import DeletedVersions, RewoundKey
+from ext.rewind.deleted_versions import merge_pages
 from ext.rewind.pages import open_rewinder
 from s3.delegation import DelegatedS3, S3Call, local_caller
 from s3.protocol.messages import Headers
@@ -31,6 +32,7 @@ class RewindableBucket:
         self.objects = objects or FakeObjects()
         self.is_fake = objects is None
         self.keys = NamedKeys()
+        self.deleted = {}  # see DeletedVersions
         context = Context(
             objects=self.objects, region="", now=lambda: self.now_ms() / 1000,
             offload=trio.to_thread.run_sync, key_encryption_keys=self.keys,
@@ -113,7 +115,13 @@ class RewindableBucket:
     async def open(self, to_ms, prefix="", caller=ROOT):
         query = (("versions", ""), ("prefix", prefix))
         request = await self.s3.admit(S3Call("GET", "bkt", query=query), caller)
-        return await open_rewinder(self.s3.context, request, prefix, to_ms, lambda hybrid: hybrid)
+        return await open_rewinder(
+            self.s3.context, request, prefix, to_ms, lambda hybrid: hybrid, self.find_deleted
+        )
+
+    async def find_deleted(self, request):
+        orders = {key: order for key, order in self.deleted.items() if key > request.after}
+        return merge_pages([DeletedVersions(orders)])
 
     async def rewind(self, to_ms, prefix="", *, caller=ROOT, planned=None, is_dry=False):
         """Returns the keys of all pages."""

@@ -34,12 +34,14 @@ class Tally {
   seen = 0;
   first = [];
   problems = { count: 0, first: [] };
+  gaps = new Set();
 
   get changes() {
     return this.counts.restore + this.counts.delete;
   }
 
-  add({ keys, unchanged }) {
+  add({ keys, unchanged, gaps }) {
+    for (const gap of gaps) this.gaps.add(gap);
     this.seen += keys.length + unchanged;
     for (const entry of keys) {
       this.counts[entry.action]++;
@@ -125,7 +127,7 @@ async function confirmPlan(scope, { tally, to_ms, undo_ms, planned, notes }) {
   );
   const hint = h("p.hint", withLocalTimes(notes.join(" ")));
   if (!tally.changes) {
-    const body = [when, problemList(scope, tally.problems), hint];
+    const body = [when, doubts(scope, tally), hint];
     await showMessage({ title: "There is nothing to change", subject, body });
     return null;
   }
@@ -156,7 +158,7 @@ async function confirmPlan(scope, { tally, to_ms, undo_ms, planned, notes }) {
       when,
       h("p", tally.describe("This restores", "deletes")),
       keyList("Changes", tally.first, tally.changes, change),
-      problemList(scope, tally.problems),
+      doubts(scope, tally),
       h("p", `All versions are kept. To undo this, rewind to ${formatPreciseTime(undo_ms)}.`),
       hint,
       status,
@@ -175,11 +177,11 @@ async function confirmPlan(scope, { tally, to_ms, undo_ms, planned, notes }) {
 // Resolves to the time that undoes the rewind, if the user asks for that.
 async function showResult(scope, done, { undo_ms }) {
   const wantsUndo = await showMessage({
-    title: done.problems.count ? "The rewind is incomplete" : "The rewind is complete",
+    title: titleOf(done),
     subject: subjectOf(scope),
     body: [
       h("p", done.describe("Restored", "deleted")),
-      problemList(scope, done.problems),
+      doubts(scope, done),
       h("p", `To undo this, rewind to ${formatPreciseTime(undo_ms)}.`),
     ],
     offer: "Undo…",
@@ -201,6 +203,17 @@ async function showMessage({ offer, ...frame }) {
   const dialog = openDialog({ ...frame, footer });
   await dialog.closed;
   return isAccepted;
+}
+
+function titleOf({ problems, gaps }) {
+  if (problems.count) return "The rewind is incomplete";
+  return gaps.size ? "The rewind may be incomplete" : "The rewind is complete";
+}
+
+function doubts(scope, { problems, gaps }) {
+  const explain = (gap) =>
+    h("p", `A deletion of a version by its id may go unnoticed, because ${withLocalTimes(gap)}.`);
+  return [gaps.size > 0 && banner("warning", [...gaps].map(explain)), problemList(scope, problems)];
 }
 
 function problemList(scope, { count, first }) {
