@@ -2,7 +2,7 @@
 
 import math
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,6 +20,7 @@ from cli.output.healing import (
     print_repairs,
 )
 from cluster.admin.api import healing as api
+from cluster.admin.api.drives import DriveInfo
 from cluster.admin.api.status import GetClusterStatus
 
 
@@ -138,13 +139,21 @@ def _poll_repairs(state: Path | None) -> WorkLeft | None:
     """Ends the command if the repair cannot finish without the operator."""
     status = call_node(state, GetClusterStatus())
     drives = [drive for drive in status.drives if drive.set is not None]
-    has_lost_keys = not status.has_parity and any(drive.lost_ranges for drive in drives)
-    if status.unreadable.objects or has_lost_keys:
+    if status.unreadable.objects or _has_lost_keys(state, drives):
         fail("some objects cannot be repaired now: `storectl heal status` lists them", exits.FAILED)
     left = describe_repairs_left(status.missing_shards, drives)
     if left is not None:
         refuse_pause(call_node(state, api.GetScrubStatus()))
     return left
+
+
+def _has_lost_keys(state: Path | None, drives: Sequence[DriveInfo]) -> bool:
+    """Returns whether drives have lost metadata that no other can supply, not even one that is away now."""
+    are_all_present = all(drive.missing_shards is not None for drive in drives)
+    if not (are_all_present and any(drive.lost_ranges for drive in drives)):
+        return False
+    report = call_node(state, api.GetRepairStatus())
+    return bool(report.lost_keys) and not report.is_restoring_keys
 
 
 def refuse_pause(report: api.ScrubReport, status: int = exits.FAILED) -> None:

@@ -15,7 +15,7 @@ from cli.commands.healing import refuse_pause, wait_for_work
 from cli.commands.options import JSON, STATE, absolute_drive
 from cli.exits import fail
 from cli.output.console import WorkLeft, paragraph, show
-from cli.output.healing import print_background_state, print_scrub_window, print_scrubs
+from cli.output.healing import print_scrub_window, print_scrubs
 from cli.output.scrub_verdict import JudgedScrub, print_verdict
 from cluster.admin.api import healing as api
 from cluster.admin.api.base import AdminError
@@ -49,9 +49,12 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
     """
 
     def print_start(done: api.BackgroundState) -> None:
-        paragraph("the scrub has been started: `storectl scrub status` shows its progress")
         if done.paused:
-            print_background_state(done)
+            paragraph(
+                "the scrub begins when `storectl heal resume` ends the pause of background work"
+            )
+        else:
+            paragraph("the scrub has been started: `storectl scrub status` shows its progress")
 
     drive = absolute_drive(drive)
     if not wait:

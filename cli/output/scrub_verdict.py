@@ -6,10 +6,13 @@ from cluster.admin.api.healing import ScrubReport
 from cluster.admin.api.scrub_verdict import ScrubVerdict
 
 _SHOWN_REPAIRS = 20
+_METHOD = (
+    "method: each shard and each row was compared with its own checksum; no object was decoded"
+)
 _OUTCOMES = {
-    "scrubbing": "none yet, because the scrub is running",
+    "scrubbing": "none yet, because the scrub has not ended",
     "repairing": "none yet, because damage is being repaired",
-    "intact": "all data is intact",
+    "intact": "no damage remains in what was verified",
     "lost": "DATA IS LOST; `storectl heal status` says what you can do",
     "incomplete": "no loss was found, but NOT ALL DATA WAS VERIFIED",
 }
@@ -31,8 +34,8 @@ def print_verdict(verdict: ScrubVerdict, drive: str) -> None:
         else format_size(verdict.verified_bytes)
     )
     paragraph(f"verified: {shards}{size} with parity and metadata")
-    least = "" if verdict.are_all_repaired_shown else "at least "
-    paragraph(f"repaired: {least}{plural(len(verdict.repaired), 'key')}")
+    paragraph(_METHOD)
+    paragraph(f"repaired: {_count_repairs(verdict)}")
     if verdict.repaired:
         shown = verdict.repaired[:_SHOWN_REPAIRS]
         table(("bucket", "key"), [(row.bucket or "-", row.key or "(shared data)") for row in shown])
@@ -47,5 +50,14 @@ def print_verdict(verdict: ScrubVerdict, drive: str) -> None:
         print_warning(gap)
     outcome = _OUTCOMES[verdict.outcome]
     if drive and verdict.outcome == "intact":
-        outcome = f"drive {drive} is intact; the others were not verified"
+        outcome = f"no damage remains on drive {drive}; the others were not verified"
     paragraph(f"verdict: {outcome}")
+
+
+def _count_repairs(verdict: ScrubVerdict) -> str:
+    count = plural(len(verdict.repaired), "key")
+    if verdict.are_all_repaired_shown:
+        return count
+    if verdict.repaired:
+        return f"at least {count}"
+    return "not known, because a node has restarted or does not answer"

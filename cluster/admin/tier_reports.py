@@ -11,6 +11,7 @@ from cluster.node.core import Core
 from cluster.objects.read.tiered import probe_copy
 from cluster.objects.tier_format import copy_name
 from cluster.objects.tier_health import TierHealth, health_of_tiers
+from cluster.objects.tier_storage import NO_EXTENSION, TIER_KIND, NamedTier
 from cluster.register.keys import bucket_of, object_key
 from cluster.register.records import Version
 from cluster.register.version_ids import version_text
@@ -20,12 +21,9 @@ _READ_SECONDS = 3.0
 
 async def read_tier_health(core: Core) -> Mapping[str, TierHealth] | None:
     """Returns the health of all tiers, or None if it cannot be read within three seconds."""
-    tiers = core.store.context.tiers
-    if not tiers.is_connected:
-        return {}
     if not core.describe_lost_quorum():
         with trio.move_on_after(_READ_SECONDS), suppress(ClusterError):
-            names = await tiers.storage.list_tiers()
+            names = await core.registries.find_settings(TIER_KIND, NamedTier)
             known = await health_of_tiers(core.registers).read() if names else {}
             return {name: known.get(name, TierHealth()) for name in names}
     return None
@@ -46,9 +44,12 @@ def describe_tier_scrub(core: Core, tier: str, health: TierHealth) -> TierScrub:
     is_requested = scrub.request < core.background.switch.scrub_request
     if is_requested:
         problem = None  # the new pass tries again
+    is_running = is_requested or scrub.bucket is not None
+    if is_running and not core.store.context.tiers.is_connected:
+        problem = NO_EXTENSION  # this may be the node whose task it is
     return TierScrub(
         tier=tier,
-        is_running=is_requested or scrub.bucket is not None,
+        is_running=is_running,
         checked_ms=health.checked_ms or None,
         copies=scrub.copies,
         verified_bytes=scrub.verified_bytes,

@@ -5,12 +5,15 @@ from collections.abc import AsyncIterable, AsyncIterator, Collection
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
+import msgspec
 import trio
 
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import DataId
 from cluster.base.meters import CounterMeter
 
+TIER_KIND = "tier"  # the kind of the registry that names the tiers
+NO_EXTENSION = "the extension 'tier' is disabled on this node"
 STREAMS_PER_TIER = 64  # downloads that one process has open; each buffers up to 2 MiB
 
 TIER_OPERATIONS = CounterMeter(
@@ -26,6 +29,10 @@ TIER_BYTES = CounterMeter(
     "tier",
     "direction",
 )
+
+
+class NamedTier(msgspec.Struct, frozen=True):
+    """An entry in the registry of tiers, for those to whom only its name matters."""
 
 
 class TierUnavailableError(UnavailableError):
@@ -101,5 +108,5 @@ class Tiers:
     def storage(self) -> TierStorage:
         """The implementation. Raises UnavailableError if there is none."""
         if self._storage is None:
-            raise UnavailableError("the extension 'tier' is disabled on this node")
+            raise UnavailableError(NO_EXTENSION)
         return self._storage

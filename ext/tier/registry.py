@@ -6,7 +6,7 @@ import msgspec
 
 from cluster.access.registries import EntryKind
 from cluster.admin.api.tiers import TierLocation
-from s3.buckets.transitions import TIER_KIND
+from cluster.objects.tier_storage import TIER_KIND
 
 _Seconds = Annotated[float, msgspec.Meta(gt=0, le=30 * 86_400)]
 

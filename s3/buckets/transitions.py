@@ -9,7 +9,6 @@ import msgspec
 
 from s3.buckets.lifecycle import LifecycleRule, StoredVersion, Transition, due_at
 
-TIER_KIND = "tier"  # the kind of the registry that names the tiers
 DEFAULT_MINIMUM = "all_storage_classes_128K"
 MINIMUMS = frozenset({DEFAULT_MINIMUM, "varies_by_storage_class"})
 _MINIMUM_BYTES = 128 * 1024

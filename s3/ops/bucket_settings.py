@@ -2,17 +2,17 @@
 
 from collections.abc import Callable
 
-import msgspec
 from msgspec.structs import replace
 
 from cluster.objects.model import Bucket, Versioning
+from cluster.objects.tier_storage import TIER_KIND, NamedTier
 from s3.buckets.cors import cors_xml, parse_cors
 from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
 from s3.buckets.history import with_lifecycle, with_versioning_begun
 from s3.buckets.lifecycle import LifecycleRule, lifecycle_xml, parse_lifecycle
 from s3.buckets.replication import REPLICATION
 from s3.buckets.settings import BucketSettings, change_settings, settings_of
-from s3.buckets.transitions import DEFAULT_MINIMUM, MINIMUMS, TIER_KIND
+from s3.buckets.transitions import DEFAULT_MINIMUM, MINIMUMS
 from s3.errors import S3Error, invalid_argument
 from s3.ops.updates import write_settings
 from s3.protocol.documents import parse_document
@@ -27,10 +27,6 @@ _MAX_ENCRYPTION_BYTES = 4096
 MAX_LIFECYCLE_BYTES = 1 << 20
 # The size below which objects are not transitioned.
 _MINIMUM_SIZE = b"x-amz-transition-default-minimum-object-size"
-
-
-class _Tier(msgspec.Struct, frozen=True):
-    """A tier, of which only the name matters here."""
 
 
 def parse_versioning(body: bytes) -> tuple[Versioning, bool]:
@@ -162,7 +158,7 @@ async def write_lifecycle(
         raise invalid_argument(_MINIMUM_SIZE.decode(), minimum)
     storage_classes = {name for rule in rules for name in rule.storage_classes}
     for name in storage_classes:
-        if name not in await context.find_registered(TIER_KIND, _Tier):
+        if name not in await context.find_registered(TIER_KIND, NamedTier):
             raise S3Error(
                 "InvalidStorageClass",
                 "The storage class of a transition must be a tier, which an administrator "

@@ -82,6 +82,7 @@ class RepairReport(BackgroundState, frozen=True):
     lost_copies: Sequence[LostCopyInfo] = ()  # at most 100 for each tier
     lost_copy_count: int | None = 0  # with those that are not listed; null if it is unknown
     lost_keys: Sequence[LostKeys] = ()
+    is_restoring_keys: bool = False  # whether other drives can supply some of these now
 
 
 class GetRepairStatus(AdminRequest[RepairReport], frozen=True):

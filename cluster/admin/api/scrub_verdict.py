@@ -7,6 +7,7 @@ from cluster.admin.api.base import AdminRequest, AdminResponse
 from cluster.admin.api.healing import LostKeys, UnreadableObject
 from cluster.admin.api.tiers import LostCopyInfo
 
+# A scrub compares each shard and row with its own checksum, and decodes no object.
 # "incomplete" says that no loss is known, but that some data could not be verified.
 type ScrubOutcome = Literal["scrubbing", "repairing", "intact", "lost", "incomplete"]
 

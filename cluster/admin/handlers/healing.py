@@ -8,7 +8,7 @@ from msgspec.structs import asdict, replace
 from cluster.admin.api import healing as api
 from cluster.admin.api.drives import DriveInfo
 from cluster.admin.known_drives import describe_drives, find_known_drive, known_drives
-from cluster.admin.lost_ranges import give_up_ranges, list_lost_keys
+from cluster.admin.lost_ranges import give_up_ranges, is_refilling, list_lost_keys
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.tier_reports import describe_tier_scrubs, list_lost_copies, read_tier_health
 from cluster.admin.unreadable import find_unreadable
@@ -37,6 +37,9 @@ async def describe_repairs(node: Node) -> api.RepairReport:
     counts = [drive.missing_shards for drive in drives]
     lost, is_complete = await find_unreadable(core, _SEARCH_SECONDS, with_shards=any(counts))
     tiers = await read_tier_health(core)
+    has_lost_ranges = any(drive.lost_ranges for drive in drives)
+    # This comes first, so that a range which is restored meanwhile is not listed as lost for good.
+    is_restoring_keys = has_lost_ranges and await is_refilling(core)
     return api.RepairReport(
         **asdict(describe_background(core.background.switch.settings)),
         missing_shards=None if None in counts else sum(count or 0 for count in counts),
@@ -47,7 +50,8 @@ async def describe_repairs(node: Node) -> api.RepairReport:
             for drive in drives
         ],
         lost=lost,
-        lost_keys=await list_lost_keys(core) if any(drive.lost_ranges for drive in drives) else (),
+        lost_keys=await list_lost_keys(core) if has_lost_ranges else (),
+        is_restoring_keys=is_restoring_keys,
         are_all_lost_shown=is_complete,
         lost_copies=await list_lost_copies(core, tiers or {}),
         lost_copy_count=None if tiers is None else sum(tier.lost_count for tier in tiers.values()),
@@ -189,12 +193,14 @@ def summarize_scrubs(drives: Sequence[DriveInfo], now_ms: int) -> api.ScrubSumma
     """Summarizes the scrubs of those drives that belong to erasure sets."""
     scrubs = [drive.scrub for drive in drives if drive.set is not None]
     checked = [scrub.checked_ms for scrub in scrubs if scrub.checked_ms is not None]
+    shares = [scrub.progress for scrub in scrubs if scrub.progress is not None]
+    progress = min(shares, default=None)
+    if progress == 1 and len(shares) < len(scrubs):
+        progress = None  # the drives that do not answer may not have finished
     return api.ScrubSummary(
         now_ms=now_ms,
         checked_ms=min(checked, default=None) if len(checked) == len(scrubs) else None,
-        progress=min(
-            (scrub.progress for scrub in scrubs if scrub.progress is not None), default=None
-        ),
+        progress=progress,
         end_ms=max((scrub.end_ms for scrub in scrubs if scrub.end_ms is not None), default=None),
         corruptions=sum(scrub.corruptions or 0 for scrub in scrubs),
     )

@@ -96,10 +96,21 @@ class SqlChecks[Db: SqlConnection](SqlIndex[Db]):
                 if is_old and holding is not None and holding.role is DriveRole.VOTER:
                     named = _named_data(head, bodies)
                     owners |= dict.fromkeys(named, (owner_row(row), holding.position))
-            page.lacking = {data_id: owners[data_id] for data_id in self.lacking(list(owners))}
+            stored = self._find_stored(list(owners))
+            page.lacking = {data_id: owners[data_id] for data_id in owners if data_id not in stored}
         if len(heads) == limit:
             page.next = RowKey(heads[-1][0] + b"\0")
         return page
+
+    def count_in_use(self, bodies: Sequence[DataId]) -> int:
+        """Returns how many of these bodies have a shard on the drive, and are not garbage."""
+        garbage = self._among("SELECT data_id FROM garbage WHERE data_id IN", bodies)
+        return len(self._find_stored(bodies).difference(data_id for (data_id,) in garbage))
+
+    def _find_stored(self, bodies: Sequence[DataId]) -> set[DataId]:
+        """Returns those of the bodies that have a shard on the drive, even if it is known to be corrupt."""
+        rows = self._among("SELECT data_id FROM shard WHERE data_id IN", bodies)
+        return {data_id for (data_id,) in rows}.intersection(bodies)
 
     def _check_bodies(self, head: HeadRow, page: CheckedHeads) -> dict[bytes, bytes]:
         """Returns the intact bodies of a row by their ids, and adds the others to `page.bad_bodies`."""

@@ -94,9 +94,11 @@ class Scrubber:
         )
 
     def status(self) -> ScrubStatus:
-        """Returns the progress and the findings of the present or the last scan."""
+        """Returns the progress and the findings of the present or the last scan, or of one that has yet to begin."""
         checkpoint = self._checkpoint
         status = checkpoint.status(self._now_ms(), self._period_ms, self._switch.scrub_window)
+        if self._is_requested:
+            return replace(status, share=0.0, end_ms=None, verified_bytes=0, verified_shards=0)
         return replace(status, verified_bytes=checkpoint.done, verified_shards=self._shards)
 
     def start_now(self) -> None:
@@ -276,10 +278,11 @@ class Scrubber:
         )
         rows = [row for row, _ in checked]
         # This must happen before any delay, during which a repair could rewrite the row.
-        for row, is_intact in checked:
-            if not is_intact:
-                self._checkpoint.corruptions += 1
-                self._rows.queue_repair(row, ROW_CORRUPT)
+        corrupt = [row for row, is_intact in checked if not is_intact]
+        for row in corrupt:
+            self._rows.queue_repair(row, ROW_CORRUPT)
+        if corrupt:
+            await self._count_corrupt(corrupt)
         if rows:
             self._rows.cleanup.look_for_strays(rows)
             await self._registers.unreferenced.search_old(after, rows[-1].data_id)
@@ -330,9 +333,14 @@ class Scrubber:
                 await self._pace(moved, begun)
                 begun = trio.current_time()
         except ShardCorruptError, ShardMissingError:
-            # It is in the repair queue now, unless it was collected meanwhile.
-            if await self._rows.find(row.data_id, row.position) is not None:
-                self._checkpoint.corruptions += 1
+            await self._count_corrupt([row])  # the check has queued it for repair
+
+    async def _count_corrupt(self, rows: Sequence[ShardRow]) -> None:
+        """Counts corrupt shards, except for those that are garbage, or were collected meanwhile."""
+        bodies = [row.data_id for row in rows]
+        self._checkpoint.corruptions += await self._read_index(
+            lambda index: index.count_in_use(bodies)
+        )
 
     async def _read_index[T](self, work: Callable[[SqlChecks[Any]], T]) -> T:
         """Runs `work` in a thread of low priority, on a connection of its own to the index."""
@@ -428,6 +436,10 @@ class Scrubber:
 
     def _raise_if_requested(self) -> None:
         """Raises _ScanRequestedError if the cluster's request for a scan is not the one that this scan serves."""
-        is_known = self._switch.settings is not None
-        if is_known and self._switch.scrub_request != self._checkpoint.request:
+        if self._is_requested:
             raise _ScanRequestedError
+
+    @property
+    def _is_requested(self) -> bool:
+        is_known = self._switch.settings is not None
+        return is_known and self._switch.scrub_request != self._checkpoint.request

@@ -252,5 +252,6 @@ def test_is_everything_intact(console, cluster, node, page):
     console.press("Verdict")
     expect(page.get_by_role("dialog")).to_contain_text("Data is lost.")
     expect(page.get_by_role("table", name="Lost objects")).to_contain_text("ledgers/gone")
+    expect(page.get_by_role("table", name="Lost objects")).to_contain_text("null")
     console.check("verdict")
     send_s3(node.state, "DELETE", "ledgers", "gone")

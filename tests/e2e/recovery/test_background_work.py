@@ -157,3 +157,27 @@ def test_the_wait_for_a_scrub_ends_if_the_quorum_is_lost_meanwhile(tmp_path):
             scrub.wait()
         assert scrub.returncode == exits.UNAVAILABLE
         assert "without a quorum" in errors
+
+
+def test_a_scrub_reports_only_what_it_has_verified(tmp_path):
+    with running_node(tmp_path, drives=1) as node:
+        ask(node, "PUT")
+        assert ask(node, "PUT", "key", body=bytes(600_000))[0] == 200
+        assert "no object was decoded" in node.storectl("scrub", "start", "--wait").stdout
+
+        json_output(node, "heal", "pause")
+        damage(node, ["/bucket/key"], 1)
+        json_output(node, "scrub", "start")
+        report = json_output(node, "scrub", "status")
+        assert (report["progress"], report["verdict"]["outcome"]) == (0, "scrubbing")
+        json_output(node, "heal", "resume")
+
+        # The second scrub finds the shard in the repair queue, and then in its file.
+        assert [check_all(node), check_all(node)] == [1, 1]
+        assert ask(node, "DELETE", "key")[0] == 204
+        wait_healed(node)
+        assert check_all(node) == 0
+
+        node.stop()
+        node.start()
+        assert "repaired: not known" in node.storectl("scrub", "status").stdout

@@ -104,6 +104,16 @@ def test_a_store_of_one_drive_names_what_it_has_lost_until_that_is_given_up(tmp_
         block_until(lambda: send_request(node.state, ListBucketUsage())[0].objects == count)
 
 
+def test_the_wait_for_repairs_ends_if_all_drives_have_lost_the_same_metadata(tmp_path):
+    with running_node(tmp_path, drives=3) as node:
+        fill_and_stop(node)
+        for number in range(1, 4):
+            damage_leaf(node.drive(number))
+        node.start()
+        assert find_unreadable(node)
+        assert "cannot be repaired" in node.storectl("heal", "status", "--wait").stderr
+
+
 @pytest.mark.long
 def test_a_range_that_goes_beyond_the_keys_of_a_bucket_says_so(tmp_path):
     with running_node(tmp_path, drives=1) as node:

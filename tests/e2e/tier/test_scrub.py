@@ -113,7 +113,14 @@ def test_a_copy_that_the_tier_refuses_is_neither_intact_nor_lost(tmp_path, remot
         report, _ = json.JSONDecoder().raw_decode(output)
         assert (report["tiers"][0]["unchecked"], report["verdict"]["outcome"]) == (1, "incomplete")
         ask(remote, "DELETE", "/refusing", b"", "policy")
-        assert "all data is intact" in output_of(node, "scrub", "start", "--wait")
+        assert "no damage remains" in output_of(node, "scrub", "start", "--wait")
+
+        node.stop()
+        (tmp_path / "config.toml").write_text("")
+        node.settings |= {"STORECTL_NODE_DISABLED_EXTENSIONS": "tier"}
+        node.start()
+        output = output_of(node, "scrub", "start", "--wait", status=exits.UNAVAILABLE)
+        assert "the extension 'tier' is disabled" in output
 
 
 @pytest.mark.e2e
@@ -136,7 +143,7 @@ def test_an_outage_is_not_a_loss_and_losses_beyond_the_list_limit_are_counted(tm
         link.cut()
         output = output_of(node, "scrub", "start", "--wait", status=exits.UNAVAILABLE)
         assert "are not being checked" in output
-        assert "all data is intact" not in output
+        assert "no damage remains" not in output
         assert lost_keys(node) == set()
 
         for key in list_keys(remote, "wiped"):

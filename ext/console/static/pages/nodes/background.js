@@ -24,7 +24,7 @@ import { keyText } from "../objects/names.js";
 import { lostKeysBanner } from "./lost-keys.js";
 import { change } from "./plan-dialog.js";
 import { fullName, isUnderRepair } from "./snapshot.js";
-import { showVerdict } from "./verdict.js";
+import { describeItem, showVerdict, versionColumn } from "./verdict.js";
 
 /** Returns the card with the drives that are being rebuilt or repaired. */
 export function repairCard({ status, drives }) {
@@ -87,7 +87,10 @@ function moveProgress(label, progress) {
 
 /** Returns the card with the progress of verifying all data. */
 export function scrubCard({ status: { scrub, background, tiers }, drives }) {
-  const start = () => change("/scrub/start", {}, "The scrub of all drives has been started.");
+  const started = background.paused
+    ? "The scrub of all drives begins when repair and scrubbing are resumed."
+    : "The scrub of all drives has been started.";
+  const start = () => change("/scrub/start", {}, started);
   return card(
     {
       title: "Scrub",
@@ -220,7 +223,7 @@ async function showUnreadable() {
     { title: "Key", wide: true, cell: (object) => keyText(object.key) },
     { title: "Bucket", cell: (object) => object.bucket },
     { title: "Shards", numeric: true, cell: (object) => `${object.shards} of ${object.needed}` },
-    { title: "Version", cell: (object) => h("span.mono", describeItem(object)) },
+    versionColumn,
     { title: "Holds up", cell: (object) => object.holds_up.join(", ") || "Nothing" },
   ];
   if (may("admin:GiveUpObject")) {
@@ -242,10 +245,6 @@ async function showUnreadable() {
       !isComplete && h("p.hint", "There may be more, because the search was cut short."),
     ],
   });
-}
-
-function describeItem({ version_id: version, upload_id: upload, part }) {
-  return upload ? `part ${part} of upload ${upload}` : version || "all";
 }
 
 function giveUp(object, onDone) {
@@ -280,7 +279,7 @@ async function showLostCopies() {
   const columns = [
     { title: "Key", wide: true, cell: (one) => keyText(one.key) },
     { title: "Bucket", cell: (one) => one.bucket },
-    { title: "Version", cell: (one) => h("span.mono", one.version_id) },
+    versionColumn,
     { title: "Tier", cell: (one) => one.tier },
   ];
   const empty = emptyState({ title: "None was found" });
