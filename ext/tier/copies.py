@@ -69,12 +69,21 @@ class RemoteCopy:
 
     async def read_lifecycle(self) -> Element:
         """Returns the lifecycle rules of the object's bucket. There are none if the remote does not show them."""
+        return await self._read_setting("lifecycle", "LifecycleConfiguration")
+
+    async def has_object_lock(self) -> bool:
+        """Returns whether the remote shows that the object's bucket has object lock."""
+        setting = await self._read_setting("object-lock", "ObjectLockConfiguration")
+        return setting.get("ObjectLockEnabled") == "Enabled"
+
+    async def _read_setting(self, name: str, root: str) -> Element:
+        """Returns a setting of the bucket, which is empty if the remote has none or refuses to show it."""
         try:
-            return await self._ask_bucket({"lifecycle": ""})
+            return await self._ask_bucket({name: ""})
         except RemoteError as error:
             if error.is_transient:
                 raise
-            return Element("LifecycleConfiguration")
+            return Element(root)
 
     async def _delete(self, query: Mapping[str, str]) -> Mapping[str, str]:
         send = partial(self._object.server.call, self._object.request("DELETE", query))

@@ -74,7 +74,7 @@ class RemoteTiers:
     async def test(self, tier: str, location: TierLocation) -> None:
         """Makes each kind of request that a tier needs at a location. Raises ConfigError if one fails.
 
-        It also refuses a bucket whose lifecycle rules would delete the copies.
+        It also refuses a bucket of this store, and one that would delete the copies, or keep them from being deleted.
         """
         self._core.outbound.require("tiers")
         problem = f"no answer within {_TEST_SECONDS:.0f} seconds"
@@ -82,12 +82,18 @@ class RemoteTiers:
             async with move_on_after_waiting(_TEST_SECONDS):
                 copy_id = self._core.store.context.draw_data_id()
                 async with self._open(tier, copy_id, location) as copy:
-                    await _refuse_expiry(copy, location)
+                    await _check_settings(copy, location)
                     await copy.write(_TestContent(), self._part_bytes)
                     async with copy.read(1, 9) as pieces:
                         first = await anext(pieces, b"")
+                    is_own = await self._holds_copy(location, copy_id)
                     await copy.delete()
                     await copy.abort_uploads()
+                if is_own:
+                    raise ConfigError(
+                        f"the remote {location.remote} leads to this store, where a tier would free no space, and "
+                        "clients could delete the only copy of an object: choose a remote on another server"
+                    )
                 if first and _TEST_DATA[1:9].startswith(first):
                     return
                 problem = "the remote does not return the requested range"
@@ -96,6 +102,19 @@ class RemoteTiers:
         except CorruptError:
             problem = "the remote does not return what was written"
         raise ConfigError(f"a test object could not be written, read and deleted: {problem}")
+
+    async def _holds_copy(self, location: TierLocation, copy_id: DataId) -> bool:
+        """Returns whether a copy has arrived in this store, through whichever node or proxy."""
+        store = self._core.store
+        try:
+            bucket = await store.get_bucket(location.bucket)
+            await store.get(bucket, self._name_key(location, copy_id).encode())
+        except NotFoundError:
+            return False
+        return True
+
+    def _name_key(self, location: TierLocation, copy_id: DataId) -> str:
+        return location.prefix + copy_name(self._core.layout.origin, copy_id)
 
     def _require_ownership(self, tier: str) -> None:
         """Keeps a fork or a copy from changing the tiers of its original, for every caller."""
@@ -115,7 +134,7 @@ class RemoteTiers:
             client = await self._clients.find(location.remote)
         except (NotFoundError, ConfigError) as error:
             raise TierUnavailableError(tier, str(error)) from error
-        key = location.prefix + copy_name(self._core.layout.origin, copy_id)
+        key = self._name_key(location, copy_id)
         try:
             yield RemoteCopy(RemoteObject(client, location.bucket, key))
         except RemoteError as error:
@@ -126,7 +145,13 @@ class RemoteTiers:
             raise TierUnavailableError(tier, str(error)) from error
 
 
-async def _refuse_expiry(copy: RemoteCopy, location: TierLocation) -> None:
+async def _check_settings(copy: RemoteCopy, location: TierLocation) -> None:
+    """Raises ConfigError if the remote's bucket has a setting that a tier cannot work with."""
+    if await copy.has_object_lock():
+        raise ConfigError(
+            f"the remote's bucket {location.bucket} has object lock, which can keep the copies of deleted objects from "
+            "being removed: choose a bucket without it"
+        )
     if rules := find_expiring_rules(await copy.read_lifecycle(), location.prefix):
         raise ConfigError(
             f"the lifecycle rule {rules[0]!r} of the remote's bucket {location.bucket} would delete the only copy of "

@@ -24,7 +24,7 @@ from tests.e2e.console.steps import (
 from tests.support.migrate.stores import connect
 from tests.support.notifications.receivers import Receiver
 from tests.support.replication.sites import OFF, ON, add_remote, create_versioned, rule, set_rules
-from tests.support.tier.processes import add_tier
+from tests.support.tier.processes import add_tier, other_store
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -195,8 +195,14 @@ def test_a_replication_rule_keeps_what_the_form_does_not_show(console, page, nod
     assert stored == {"Role": "arn:storectl:remote:::self", "Rules": [detailed | OFF]}
 
 
-def test_a_tier_is_added_used_and_removed(console, page, node):
-    add_remote(node, "archive", node.endpoint, node)
+@pytest.fixture
+def archive():
+    with other_store() as store:
+        yield store
+
+
+def test_a_tier_is_added_used_and_removed(console, page, node, archive):
+    add_remote(node, "archive", archive.endpoint, archive)
     fill_bucket(node, "warm", {"old": bytes(200_000)})
     console.visit("/remotes")
     for tier in "COLD", "SPARE":
@@ -205,7 +211,7 @@ def test_a_tier_is_added_used_and_removed(console, page, node):
         fill_form(page, {"Storage class": tier, "Bucket on the remote": tier.lower()})
         refuse(console, "Add tier", "NoSuchBucket")
         console.check("add-tier")
-        fill_bucket(node, tier.lower(), {})
+        fill_bucket(archive, tier.lower(), {})
         submit(console, "Add tier")
         expect(page.get_by_role("table", name="Tiers")).to_contain_text(tier)
     console.check("remotes")

@@ -17,6 +17,7 @@ from tests.support.e2e.client import Client
 from tests.support.e2e.node import NO_RESERVE, NodeProcess, running_node
 from tests.support.identity.clients import trusting
 from tests.support.metrics.scraping import Scraper
+from tests.support.tier.processes import other_store
 
 pytestmark = pytest.mark.e2e
 GUIDE = (ROOT / "docs/how-to/declare-buckets-and-users.md").read_text()
@@ -212,14 +213,18 @@ def test_every_field_is_applied_exported_changed_and_pruned(node):
     ]
 
 
+@pytest.fixture
+def west():
+    with other_store("cold") as store:
+        yield store
+
+
 @pytest.mark.long
-def test_remotes_tiers_targets_and_access_logs_are_declared(node):
+def test_remotes_tiers_targets_and_access_logs_are_declared(node, west):
     (node.root / "secret").write_text("hush-the-first")
-    (node.root / "far").write_text(node.secret_key)
-    apply(node, {"buckets": {"cold": None}})
-    url = node.endpoint if "://" in node.endpoint else f"http://{node.endpoint}"
+    (node.root / "far").write_text(west.secret_key)
     remote = {
-        "settings": {"url": url, "access_key": node.access_key},
+        "settings": {"url": west.endpoint, "access_key": west.access_key},
         "secret_key": {"file": "far"},
     }
     hook = {"settings": {"kind": "webhook", "url": "http://127.0.0.1:1/?hush"}, "token": SECRET}
@@ -240,7 +245,7 @@ def test_remotes_tiers_targets_and_access_logs_are_declared(node):
     assert exported["tiers"] == declared["tiers"]
     assert exported["buckets"]["data"]["access_log"].items() >= log.items()
     assert "hush" not in str(exported)
-    assert node.secret_key not in str(exported)
+    assert west.secret_key not in str(exported)
 
     exported["targets"]["hook"]["settings"]["url"] += "moved"
     assert "changing it needs its `token`" in apply(node, exported, status=3)

@@ -18,6 +18,7 @@ from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT, in_environment
 from tests.support.tier.processes import (
     QUICK,
+    add_remote,
     add_tier,
     ask,
     list_keys,
@@ -262,3 +263,24 @@ def test_salvage_reads_tiered_versions_from_a_download(node, remote, tmp_path):
         assert (tmp_path / "with/objects/lost/key").read_bytes() == SMALL
     finally:
         node.start()
+
+
+def test_the_store_itself_becomes_no_tier(node):
+    ask(node, "PUT", "/own")
+    add_remote(node, "itself", node)
+    command = "tier", "add", "OWN", "--remote=itself", "--bucket=own"
+    assert "leads to this store" in run(node, *command, status=exits.CONFIG)
+    assert list_keys(node, "own") == []
+
+
+def test_a_bucket_of_another_store_may_have_the_name_of_an_own_one(node, remote):
+    ask(node, "PUT", "/namesake")
+    add_tier(node, "NAMESAKE", remote, "namesake")
+
+
+def test_a_bucket_with_object_lock_becomes_no_tier(node, remote):
+    ask(remote, "PUT", "/locked", headers={"x-amz-bucket-object-lock-enabled": "true"})
+    add_remote(node, "locked", remote)
+    command = "tier", "add", "LOCKED", "--remote=locked", "--bucket=locked"
+    assert "has object lock" in run(node, *command, status=exits.CONFIG)
+    assert list_keys(remote, "locked") == []

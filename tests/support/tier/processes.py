@@ -3,12 +3,14 @@
 import contextlib
 import re
 import time
+from collections.abc import Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
 from tests.support.e2e.client import Client
-from tests.support.e2e.node import NodeProcess
+from tests.support.e2e.node import NodeProcess, running_node
 from tests.support.metrics.scraping import Scraper, becomes, rises
 
 QUICK = "[ext.tier]\npart_mib = 5\npoll_seconds = 0.2\ngrace_seconds = 0.1\nretry_seconds = 0.2\n"
@@ -48,13 +50,38 @@ def list_keys(server, bucket: str, query: str = "versions") -> list[str]:
     )
 
 
-def add_tier(node: NodeProcess, tier: str, server, bucket: str, *options: str) -> None:
-    """Makes a new bucket of a server a tier. `options` are for the remote, which is named after the bucket."""
-    ask(server, "PUT", f"/{bucket}")
+def add_remote(node: NodeProcess, name: str, server, *options: str) -> None:
     secret = Path(node.root, "remote.secret")
     secret.write_text(server.secret_key)
     keys = "--access-key", server.access_key, "--secret-file", str(secret)
-    run(node, "remote", "add", bucket, server.endpoint, *keys, *options)
+    run(node, "remote", "add", name, server.endpoint, *keys, *options)
+
+
+@contextlib.contextmanager
+def other_store(*buckets: str) -> Iterator[NodeProcess]:
+    """Runs a store of one drive that has these buckets."""
+    with (
+        TemporaryDirectory() as root,
+        running_node(Path(root), drives=1, arguments=("--erasure=1+0",)) as other,
+    ):
+        for bucket in buckets:
+            ask(other, "PUT", f"/{bucket}")
+        yield other
+
+
+def add_tier(node: NodeProcess, tier: str, server, bucket: str, *options: str) -> None:
+    """Makes a new bucket of a server a tier. `options` are for the remote, which is named after the bucket.
+
+    `tier add` refuses the node itself, so such a tier is first added on another store, and then moved by force.
+    """
+    if server is node:
+        with other_store() as other:
+            add_tier(node, tier, other, bucket)
+        ask(node, "PUT", f"/{bucket}")
+        add_remote(node, bucket, node, "--replace", "--force", *options)
+        return
+    ask(server, "PUT", f"/{bucket}")
+    add_remote(node, bucket, server, *options)
     run(node, "tier", "add", tier, "--remote", bucket, "--bucket", bucket)
 
 

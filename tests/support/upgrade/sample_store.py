@@ -27,7 +27,7 @@ from tests.support.e2e.cluster import ClusterOfProcesses, Place, free_port
 from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.identity.clients import aws_client, policy_of, trusting
-from tests.support.tier.processes import run
+from tests.support.tier.processes import add_remote, other_store, run
 from tests.support.waiting import block_until
 
 ROOT_KEYS, USER_KEYS = ("AKSAMPLE", "the-secret-of-root"), ("AKANN", "the-secret-of-ann")
@@ -273,8 +273,10 @@ def _add_services(node: NodeProcess, s3) -> None:
     """Adds a tiered object, a replicated one, and an event that waits for its target."""
     for bucket in "tiered", "tier", "events", "source", "replicas":
         s3.create_bucket(Bucket=bucket)
+    with other_store("tier") as other:  # `tier add` refuses the store itself
+        add_remote(node, "itself", other)
+        run(node, "tier", "add", "COLD", "--remote=itself", "--bucket=tier")
     point_at_itself(node)
-    run(node, "tier", "add", "COLD", "--remote=itself", "--bucket=tier")
     s3.put_object(Bucket="tiered", Key="cold", Body=pattern(200_000))
     on, move = {"Status": "Enabled"}, {"Days": 0, "StorageClass": "COLD"}
     rules = [on | {"ID": "all", "Filter": {}, "Transitions": [move]}]
