@@ -89,7 +89,14 @@ def prepare_backup(
         with _exit_on_error():
             contents = collect()
             write_private(file, backups.encrypt_backup(contents, passphrase))
-        backups.note_backup(contents, directory)
+        try:
+            backups.note_backup(contents, directory)
+        except OSError as error:
+            fail(
+                f"{file} is a complete backup, but that cannot be recorded in {directory.path} ({error.strerror}), so "
+                "the node acts as if it had none. Make another backup where that directory can be written",
+                exits.FAILED,
+            )
         print(f"{file} is the backup of cluster {contents.cluster.hex()[:8]}.")
         print("Keep it, and the passphrase, apart from the nodes and their drives.")
 
@@ -115,6 +122,8 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
         contents = read_backup(file, passphrase_file)
         check_recorded_store_level(directory)
         written = backups.restore_backup(contents, directory)
+        if written:
+            backups.note_backup(contents, directory)
         mismatch = backups.describe_other_authority(contents, directory)
     if mismatch and not written:
         fail(f"nothing was changed: {mismatch}", exits.CONFIG)
@@ -122,7 +131,6 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
         warn(mismatch)
     name = f"cluster {contents.cluster.hex()[:8]}"
     if written:
-        backups.note_backup(contents, directory)
         print(f"Restored {' and '.join(map(str, written))} of {name}.")
         print("Start the node with its drives, unless it is running.")
     else:

@@ -196,7 +196,7 @@ def _fingerprint_authority(authority: Authority) -> bytes:
 
 
 def note_backup(backup: Backup, state: StateDirectory) -> None:
-    """Records this backup for `storectl doctor`, rotations and encryption, unless the directory cannot be written."""
+    """Records this backup for `storectl doctor`, rotations and encryption. Raises OSError."""
     lines = [_fingerprint_key(key) for key in backup.master_keys]
     if backup.next_key is not None:
         lines.append(identify_key(backup.next_key).hex().encode())
@@ -205,9 +205,13 @@ def note_backup(backup: Backup, state: StateDirectory) -> None:
     lines += [
         _fingerprint_authority(authority) for authority in backup.authorities if authority.is_intact
     ]
+    path = state.path / LAST_BACKUP_FILE
+    note = b"\n".join(lines)
     with suppress(OSError):
-        write_mirrored(state.path / LAST_BACKUP_FILE, b"\n".join(lines))
-        give_to_owner_of(state.path.stat(), state.path / LAST_BACKUP_FILE)
+        if read_mirrored(path) == note:
+            return
+    write_mirrored(path, note)
+    give_to_owner_of(state.path.stat(), path)
 
 
 def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "none"]:

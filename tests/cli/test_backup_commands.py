@@ -159,3 +159,21 @@ def test_a_former_backup_opens_with_its_file_whatever_that_holds(state, tmp_path
     data = encrypt_backup(collect_backup(state, NOW_MS), former_passphrase)
     (tmp_path / "backup").write_bytes(data)
     assert restore(tmp_path, f"--passphrase-file={tmp_path}/phrase").exit_code == 0
+
+
+def test_a_backup_that_cannot_be_recorded_fails_and_keeps_its_file(state, tmp_path):
+    def back_up(name):
+        command = ["cluster", "backup", str(tmp_path / name), "--state", str(state.path)]
+        return CliRunner().invoke(main, command, env={"STORECTL_PASSPHRASE": PASSPHRASE})
+
+    obstacle = state.path / "last-backup.new"
+    obstacle.mkdir()
+    failed = back_up("first")
+    assert (failed.exit_code, judge_last_backup(state)) == (exits.FAILED, "none")
+    assert "is a complete backup" in failed.stderr
+    assert (tmp_path / "first").exists()
+
+    obstacle.rmdir()
+    assert back_up("second").exit_code == exits.OK
+    obstacle.mkdir()
+    assert back_up("third").exit_code == exits.OK  # there is nothing new to record
