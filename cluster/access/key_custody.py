@@ -7,6 +7,7 @@ import attrs
 
 from cluster.base.errors import ConfigError
 from cluster.base.runtime import Runtime
+from cluster.engine.local.file_system.mount_table import find_mount, read_mounts
 from cluster.layout.document import Layout
 from cluster.state.backup import has_backup_of
 from cluster.state.directory import DEFAULT_DRIVE, DEFAULT_STATE, StateDirectory
@@ -44,30 +45,39 @@ class KeyCustody:
     def _inspect(self, key: bytes, data_shards: int) -> bool:
         """Does the check of a single node. Blocking."""
         state = self._state
-        if state.has_key_server or has_backup_of(state, key):
-            return True
         try:
+            if state.has_key_server or has_backup_of(state, key):
+                return True
             record = state.read_record()
-        except ConfigError:
+            if record is None:
+                return False
+            if not record.needs_key_backup:
+                return True
+            return do_drives_keep_key(record.drives.values(), state.path, data_shards)
+        except ConfigError, OSError:
             return False
-        if record is None:
-            return False
-        if not record.needs_key_backup:
-            return True
-        # A link may lead either of the two to another disk. Other drives are not touched, because they may hang.
-        drives = [
-            Path(str(drive)).resolve() if _is_stored_with(drive, state.path) else drive
-            for drive in record.drives.values()
-        ]
-        return do_drives_keep_key(drives, state.path.resolve(), data_shards)
 
 
 def do_drives_keep_key(drives: Collection[DriveLocation], state: Path, data_shards: int) -> bool:
-    """Returns whether the drives that would outlive a state directory have enough shares of the key, or are none."""
+    """Returns whether the drives that would outlive a state directory have enough shares of the key, or are none.
+
+    Blocking. Raises OSError.
+    """
     apart = [drive for drive in drives if not _is_stored_with(drive, state)]
     return not apart or len(only_directories(apart)) >= choose_threshold(data_shards)
 
 
 def _is_stored_with(drive: DriveLocation, state: Path) -> bool:
-    """Returns whether a drive and the state directory are in the same directory of `node start DIR...`."""
+    """Returns whether a drive and the state directory are in one directory of `node start DIR...`, on one mount."""
+    # A link or a mount may lead either of the two to another disk. Other drives are not touched, as they may hang.
+    if _is_beside(drive, state):
+        drive = state.with_name(DEFAULT_DRIVE).resolve()
+    state = state.resolve()
+    if not _is_beside(drive, state):
+        return False
+    mounts = read_mounts()
+    return find_mount(mounts, state.with_name(DEFAULT_DRIVE)) == find_mount(mounts, state)
+
+
+def _is_beside(drive: DriveLocation, state: Path) -> bool:
     return state.name == DEFAULT_STATE and drive == state.with_name(DEFAULT_DRIVE)
