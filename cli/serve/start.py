@@ -38,6 +38,7 @@ from cli.serve.supervisor import describe_exit, supervise
 from cluster.base.capacity import REQUIRED_BYTES, memory_bytes
 from cluster.base.errors import ConfigError
 from cluster.base.presence import is_file, is_visible, may_exist
+from cluster.drive_lifecycle.absent_disks import refuse_absent_disks
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drive_lifecycle.start_plan import NO_ANSWER, inspect_directories
 from cluster.engine.local.file_system.directory_calls import call_for_directories
@@ -228,6 +229,7 @@ def _lock_state(config: Config, state: Path, launch: Launch, *, may_join: bool) 
     if lost is None:
         if not may_join and not is_visible(state / NODE_FILE) and are_drives_unused(drives):
             spare.check_may_form()
+            refuse_absent_disks(spare, state)
         check_directories(launch.directories, state)
     directory = open_state_directory(state)
     directory.lock()

@@ -18,6 +18,7 @@ def run_temporary_node(directory: Path, listen: str) -> None:
     directory and exits.
     """
     threading.Thread(target=_end_with_parent, args=(directory,), daemon=True).start()
+    os.environ["XDG_STATE_HOME"] = os.devnull  # nothing may be left in the home directory
     drive = directory / DEFAULT_DRIVE
     drive.mkdir()
     flags = {"drives": (str(drive),), "state": str(directory / DEFAULT_STATE), "listen": listen}

@@ -9,8 +9,6 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path, PurePath
 
-from msgspec.structs import astuple
-
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.file_system.mount_table import Mount, find_mount, read_mounts
 from cluster.layout.members import MountDepth
@@ -57,10 +55,7 @@ def find_unmounted(paths: Iterable[Path], before: MountDepths, now: MountDepths)
     """Returns the directories that lie deeper in their file system than they did, and so have lost a mount. Pure."""
 
     def is_deeper(name: str) -> bool:
-        if name not in before or name not in now:
-            return False
-        depths = zip(astuple(now[name]), astuple(before[name]), strict=True)
-        return any(present > former for present, former in depths)
+        return name in before and name in now and now[name].is_deeper_than(before[name])
 
     return [path for path in paths if is_deeper(_name(path))]
 

@@ -45,8 +45,11 @@ class SpareRecord(msgspec.Struct, frozen=True):
         home = environment.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111 - never raises
         # Without a home directory there is no place for a copy, and every access below /dev/null fails.
         base = home if home.startswith("/") else os.devnull
-        name = hashlib.sha256(os.fsencode(str(named[0]))).hexdigest()[:16]
-        return cls(Path(base, "storectl", name), named, peer_listen)
+        return cls(Path(base, "storectl", _name_directory(named[0])), named, peer_listen)
+
+    def locate_sibling(self, location: DriveLocation) -> Path:
+        """Returns the directory that a start command would have if it began with another location."""
+        return self.path.with_name(_name_directory(location))
 
     def list_copies(self, record: NodeRecord) -> list[Path]:
         """Returns the directories with a copy for this node, also from earlier start commands. Raises OSError.
@@ -156,6 +159,10 @@ class SpareRecord(msgspec.Struct, frozen=True):
         with suppress(PermissionError):  # a service may have been given the home of another user
             return list_matching(self.path.parent)
         return []
+
+
+def _name_directory(location: DriveLocation) -> str:
+    return hashlib.sha256(os.fsencode(str(location))).hexdigest()[:16]
 
 
 def _find_owners(paths: Sequence[DriveLocation]) -> set[tuple[bytes, int]]:

@@ -28,6 +28,12 @@ class MountDepth(msgspec.Struct, frozen=True, array_like=True):
     below_mount_point: int
     below_root: int
 
+    def is_deeper_than(self, former: MountDepth) -> bool:
+        """Returns whether a directory that had the depth `former` has lost a mount."""
+        return (
+            self.below_mount_point > former.below_mount_point or self.below_root > former.below_root
+        )
+
 
 WITHOUT_SECRET = ("", MountDepth(0, 0))  # among the mounts of a node that has no cluster secret
 

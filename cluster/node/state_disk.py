@@ -14,6 +14,7 @@ import trio
 from cluster.base.activity import ActivityWatch
 from cluster.base.errors import ConfigError
 from cluster.base.presence import is_dir, is_visible
+from cluster.drive_lifecycle.absent_disks import note_mount
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.statuses import ask_statuses
@@ -75,6 +76,10 @@ class StateDisk:
         self._record: NodeRecord | None = None
         self._record_version: tuple[int, int, int] | None = None
         self._lock = trio.Lock()
+        first = spare.named[0]
+        if isinstance(first, Path) and first in slots.find_open_roots():
+            with suppress(OSError):  # a service or a container may have no home directory
+                note_mount(spare, first)
 
     @property
     def is_only_trace(self) -> bool:

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import shutil
+import subprocess
 
 import pytest
 
@@ -85,7 +86,7 @@ def test_the_same_command_starts_a_grown_store_without_its_first_disk(tmp_path, 
         with running_in(first, start, environment) as node:
             store_object(node)
             assert ADVICE not in warnings(node)
-            assert not (tmp_path / "home").exists()
+            assert not any(tmp_path.glob("home/storectl/*/node.json"))
             assert ADVICE in run(node, "drive", "add", second, "--yes")
             assert "master key is lost" in run(
                 node, "layout", "code", "1+1", "--yes", status=exits.CONFIG
@@ -263,3 +264,51 @@ def test_nodes_that_all_start_without_their_disks_at_once_form_no_second_store(t
         first.settings = with_secret
         first.start(wait=False)
         assert wait_for_one_cluster(*nodes) != former
+
+
+def put_encrypted(node):
+    with contextlib.closing(Client(node.endpoint, *KEYS)) as client:
+        client.ask("PUT", "/kept")
+        encrypted = {"x-amz-server-side-encryption": "AES256"}
+        return client.ask("PUT", "/kept/secret", BODY, headers=encrypted)[0]
+
+
+@contextlib.contextmanager
+def bound(disk, point):
+    """Mounts a disk at a directory, which stays when it is unmounted."""
+    point.mkdir(exist_ok=True)
+    subprocess.run(["mount", "--bind", disk, point], check=True)
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "-l", point], check=True)
+
+
+def test_no_second_store_is_formed_while_the_only_disk_is_not_mounted(tmp_path, environment):
+    disk = tmp_path / "disk"
+    point = tmp_path / "data"
+    start = ("node", "start", str(point))
+    with mounted(disk, 64):
+        with bound(disk, point), running_in(point, start, environment) as node:
+            store_object(node)
+        with (
+            pytest.raises(AssertionError, match="is not mounted"),
+            running_in(point, start, environment),
+        ):
+            pass
+        assert not any(point.iterdir())
+
+        lose(disk)
+        with bound(disk, point), running_in(point, start, environment) as node:
+            assert "kept" not in run(node, "bucket", "list")
+
+
+@pytest.mark.long
+def test_a_disk_that_is_mounted_at_the_drive_does_not_keep_the_master_key(tmp_path, environment):
+    volume = tmp_path / "data"
+    start = ("node", "start", str(volume))
+    with mounted(volume / "storectl-drive", 64), running_in(volume, start, environment) as node:
+        assert put_encrypted(node) != 200
+        backup = ("cluster", "backup", str(tmp_path / "backup"), "--state", str(volume))
+        assert run_forked(backup, {"STORECTL_PASSPHRASE": KEYS[1]}).returncode == exits.OK
+        assert put_encrypted(node) == 200

@@ -55,6 +55,13 @@ def parse_mounts(mountinfo: str) -> list[Mount]:
     return mounts
 
 
+def parse_fstab(fstab: str) -> list[Path]:
+    """Returns the mount points that the text of /etc/fstab lists; see fstab(5)."""
+    lines = (line.split() for line in fstab.splitlines() if not line.lstrip().startswith("#"))
+    points = (Path(_unescape(fields[1])) for fields in lines if len(fields) > 1)
+    return [point for point in points if point.is_absolute()]  # swap space has none
+
+
 def find_mount(mounts: Sequence[Mount], resolved: PurePath) -> Mount | None:
     """Returns the mount that holds a path. Of two mounts at one point, the later hides the earlier."""
     above = [mount for mount in reversed(mounts) if resolved.is_relative_to(mount.point)]
