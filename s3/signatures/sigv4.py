@@ -42,6 +42,8 @@ _OF_CUSTOMER_KEY = frozenset(
 # CloudFront adds this header to every request. Clients cannot sign it, and nothing here reads it.
 CLOUDFRONT_ID = b"x-amz-cf-id"
 _UNSIGNED_HEADERS = frozenset({b"x-amz-content-sha256", CLOUDFRONT_ID})
+# AWS refuses an unsigned Content-MD5, and Ceph an unsigned Content-Type.
+_ALWAYS_SIGNED = (b"content-", b"host", b"x-amz-")
 _AUTHORIZATION = re.compile(
     r"AWS4-HMAC-SHA256\s+Credential=([^,\s]+)\s*,\s*SignedHeaders=([^,\s]+)\s*,\s*Signature=([0-9a-f]{64})\s*"
 )
@@ -446,9 +448,7 @@ def sign_request(
     """Returns the headers that sign a request."""
     extra = [(b"x-amz-date", amz_date.encode()), (b"x-amz-content-sha256", payload.encode())]
     headers: Mapping[bytes, bytes] = dict(head.headers.items) | dict(extra)
-    names = tuple(
-        sorted(name.decode() for name in headers if name == b"host" or name.startswith(b"x-amz-"))
-    )
+    names = tuple(sorted(name.decode() for name in headers if name.startswith(_ALWAYS_SIGNED)))
     signed = Signed(
         scope=Scope(access_key=access_key, date=amz_date[:8], region=region, service="s3"),
         amz_date=amz_date,
