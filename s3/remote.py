@@ -27,6 +27,7 @@ from s3.protocol.unsupported import MINIO_PATHS
 from s3.protocol.xml import Element, document, element, parse_xml  # noqa: TID251 - it parses responses, not requests
 from s3.proxy import HttpProxy
 from s3.remote_connection import EncodedRequest, RemoteConnection
+from s3.remote_stream import RemoteStream
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 
 _CONNECT_SECONDS = 15.0
@@ -202,7 +203,7 @@ class RemoteS3:
             await connection.aclose()
         return RemoteConnection(await self._connect())
 
-    async def _connect(self) -> httpcore2.AsyncNetworkStream:
+    async def _connect(self) -> RemoteStream:
         url = urlsplit(self.url)
         address = httpcore2.URL(scheme=url.scheme, host=url.hostname or "", port=url.port)
         origin = address.origin
@@ -212,11 +213,13 @@ class RemoteS3:
                 stream = await httpcore2.TrioBackend().connect_tcp(hop.host.decode(), hop.port)
         except trio.TooSlowError:
             raise httpcore2.ConnectTimeout(f"no answer in {_CONNECT_SECONDS:.0f} s") from None
-        if origin.scheme == b"https":
-            if self.proxy is not None:
-                stream = await self.proxy.tunnel(stream, origin, _CONNECT_SECONDS)
-            stream = await stream.start_tls(self.tls, origin.host.decode(), _CONNECT_SECONDS)
-        return stream
+        if origin.scheme != b"https":
+            return RemoteStream(stream)
+        if self.proxy is not None:
+            stream = await self.proxy.tunnel(stream, origin, _CONNECT_SECONDS)
+        secure = RemoteStream(stream)
+        await secure.start_tls(self.tls, origin.host.decode(), _CONNECT_SECONDS)
+        return secure
 
     def _encode(self, request: RemoteRequest) -> EncodedRequest:
         url = urlsplit(self.url)

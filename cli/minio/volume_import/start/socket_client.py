@@ -11,6 +11,7 @@ from cluster.base.private_socket import finding_address
 from cluster.state.directory import SOCKET
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 from s3.remote_connection import EncodedRequest
+from s3.remote_stream import RemoteStream
 
 
 class SocketS3(RemoteS3):
@@ -24,9 +25,9 @@ class SocketS3(RemoteS3):
         super().__init__("this node", "", "", time.time)  # noqa: TID251 - the real clock enters here
         self._socket = directory / SOCKET
 
-    async def _connect(self) -> httpcore2.AsyncNetworkStream:
+    async def _connect(self) -> RemoteStream:
         with finding_address(self._socket) as address:
-            return await httpcore2.TrioBackend().connect_unix_socket(address)
+            return RemoteStream(await httpcore2.TrioBackend().connect_unix_socket(address))
 
     def _encode(self, request: RemoteRequest) -> EncodedRequest:
         address = {"bucket": request.bucket, "key": request.key}
