@@ -188,13 +188,17 @@ $(SDKS)/java: tests/interop/minio-sdks/pom.xml
 $(SDKS)/node_modules/minio:
 	@npm install --silent --ignore-scripts --prefix $(SDKS) minio@8.0.7
 
+AWS_SDK := .cache/aws-sdk/node_modules/@aws-sdk/client-s3
+$(AWS_SDK):
+	@npm install --silent --ignore-scripts --prefix .cache/aws-sdk @aws-sdk/client-s3@3.1204.0
+
 application-packages:
 	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="buildah debootstrap docker-registry skopeo pgbackrest \
 	  postgresql caddy haproxy bindfs exfat-fuse exfatprogs"
 
 INTEROP_PROGRAMS := .cache/grpcurl/bin/grpcurl .cache/interop/bin/tofu .cache/containers/bin/bwrap .cache/minio/bin/minio \
   .cache/stores/bin/garage .cache/key-servers/bin/vault .cache/traefik/bin/traefik \
-  $(SDKS)/go/functional-tests $(SDKS)/java $(SDKS)/node_modules/minio
+  $(SDKS)/go/functional-tests $(SDKS)/java $(SDKS)/node_modules/minio $(AWS_SDK)
 interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS) application-packages
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 

@@ -24,10 +24,13 @@ SIGNED_TRAILER = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"
 UNSIGNED_TRAILER = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
 FORMS = frozenset({SIGNED, SIGNED_TRAILER, UNSIGNED_TRAILER})
 _MAX_LINE_BYTES = 4096
-# AWS allows only the last chunk to be under 8 KiB. We accept a limited number, since each one costs CPU time.
+# AWS allows only the last chunk to be under 8 KiB, but its SDK for JavaScript sends each piece of a stream as a chunk.
+# Like tiny chunks of HTTP, they cost a bounded time for each byte received, which is spent in short turns.
 _SMALL_CHUNK_BYTES = 8192
-_MAX_SMALL_CHUNKS = 1024
 _SMALL_CHUNKS_AT_ONCE = 32
+# A signed chunk also takes memory until it is verified, so such chunks must have a minimum size on average.
+_MEAN_SIGNED_BYTES = 512
+_MAX_SHORTFALL_BYTES = 1024 * _MEAN_SIGNED_BYTES
 _SIGNED_LINE = re.compile(rb"([0-9a-fA-F]{1,16});chunk-signature=([0-9a-f]{64})")
 _PLAIN_LINE = re.compile(rb"([0-9a-fA-F]{1,16})(?:;[!-~]*)?")
 
@@ -52,9 +55,16 @@ class ChunkSignatures:
         self._previous = verified.signature
         self._hash = sha256()
         self._hashed = 0  # bytes of the first pending chunk
+        self._shortfall = 0  # bytes that the latest chunks lack of their minimum mean size
 
     def expect(self, size: int, signature: str) -> None:
-        """Registers the next chunk. It must be called before the chunk's data is passed to `update`."""
+        """Registers the next chunk. It must be called before the chunk's data is passed to `update`. Raises S3Error."""
+        self._shortfall = max(0, self._shortfall + _MEAN_SIGNED_BYTES - size)
+        if self._shortfall > _MAX_SHORTFALL_BYTES:
+            raise S3Error(
+                "InvalidChunkSizeError",
+                f"Signed chunks must have at least {_MEAN_SIGNED_BYTES} bytes on average: send larger ones.",
+            )
         self._chunks.append((size, signature))
 
     def update(self, data: bytes | bytearray | memoryview, /) -> None:
@@ -181,8 +191,6 @@ class ChunkDecoder:
         size = int(match[1], 16)
         if size < _SMALL_CHUNK_BYTES:
             self._small_chunks += 1
-        if self._small_chunks > _MAX_SMALL_CHUNKS:
-            raise S3Error("InvalidChunkSizeError")
         if size > self._missing:
             raise S3Error("IncompleteBody", "The body is longer than x-amz-decoded-content-length.")
         if self.signatures is not None:

@@ -9,6 +9,7 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
+from s3.bodies.aws_chunked import SIGNED, UNSIGNED_TRAILER, ChunkDecoder
 from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error
 from s3.protocol.messages import Headers, RequestHead
@@ -245,3 +246,31 @@ def test_arbitrary_bytes_are_decoded_or_raise_an_s3_error(junk):
             )
 
     trio.run(main)
+
+
+def decode_chunks(form, sizes):
+    """Returns the number of bytes in chunks of these sizes, and the number of turns that decoding them has taken."""
+    extension = b";chunk-signature=" + b"0" * 64 if form == SIGNED else b""
+    raw = bytearray().join(b"%x%b\r\n%b\r\n" % (size, extension, bytes(size)) for size in sizes)
+    decoder = ChunkDecoder(form, verified(form), sum(sizes), None)
+    offset = size = turns = 0
+    while offset < len(raw):
+        offset, size = decoder.decode(memoryview(raw), offset, size)
+        turns += 1
+    return size, turns
+
+
+@pytest.mark.parametrize(
+    ("form", "size"), [(UNSIGNED_TRAILER, 1), (UNSIGNED_TRAILER, 1448), (SIGNED, 512)]
+)
+def test_any_number_of_small_chunks_is_decoded_in_short_turns(form, size):
+    decoded, turns = decode_chunks(form, [size] * 3000)
+    assert decoded == size * 3000
+    assert turns >= 3000 / 32
+
+
+def test_tiny_signed_chunks_are_limited_whatever_has_come_before():
+    assert decode_chunks(SIGNED, [1] * 1000)[0] == 1000
+    with pytest.raises(S3Error, match="InvalidChunkSizeError") as raised:
+        decode_chunks(SIGNED, [4 << 20, *[1] * 1100])
+    assert "512 bytes" in raised.value.message

@@ -125,7 +125,7 @@ async def test_a_trailer_that_is_not_the_signed_one_is_refused(trailer: str, cod
     assert caught.value.code == code
 
 
-def test_a_body_in_tiny_chunks_is_refused_before_it_costs_much() -> None:
+def test_tiny_and_large_chunks_are_decoded_in_place() -> None:
     signed = parse(head())
     assert signed is not None
     verified = verify(head(), signed, secret=SECRET, region="us-east-1", now=DAY)
@@ -141,8 +141,7 @@ def test_a_body_in_tiny_chunks_is_refused_before_it_costs_much() -> None:
 
     few = b"1\r\nx\r\n" * 1000 + b"2000\r\n" + b"x" * 8192 + b"\r\n"
     assert decode_all(few) == 9192
-    with pytest.raises(S3Error, match="InvalidChunkSizeError"):
-        decode_all(b"1\r\nx\r\n" * 1000)
+    assert decode_all(b"1\r\nx\r\n" * 1000) == 1000
 
 
 def test_changing_the_announced_trailer_invalidates_the_signature() -> None:
