@@ -412,6 +412,8 @@ def _broken(head: RequestHead, response: Response, error: Exception) -> Response
 
 
 def _keeps_alive(head: RequestHead) -> bool:
+    if b"transfer-encoding" in head.headers and b"content-length" in head.headers:
+        return False  # a proxy may disagree on where the next request begins
     option = (head.headers.raw(b"connection") or b"").lower()
     if head.http_version == "1.1":
         return option != b"close"

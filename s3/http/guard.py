@@ -2,7 +2,7 @@
 
 h11 accepts a bare LF, obs-fold, Content-Length together with Transfer-Encoding, repeated equal Content-Lengths and any
 number of headers. Such leniency has been used to smuggle requests past proxies (RFC 9112, sections 2.2, 5.2 and 6.3),
-so all of these are refused here.
+so all of these are refused here. The one exception is the length that botocore 1.36 leaves beside a chunked body.
 """
 
 import re
@@ -104,7 +104,7 @@ def check_head(head: bytes) -> CheckedHead:
         if header[0] in _FRAMING:
             framing.append(header)
             framing_lines.append(line)
-    _check_framing(framing)
+    _check_framing(framing, headers)
     hosts = sum(name == b"host" for name, _ in framing)
     if hosts > 1 or (hosts == 0 and request_line.endswith(b"1.1")):
         raise HeadError(400, "InvalidRequest", "exactly one Host header is needed")
@@ -142,14 +142,15 @@ def _check_request_line(line: bytes) -> tuple[bytes, bytes | None]:
     return line, authority
 
 
-def _check_framing(headers: list[tuple[bytes, bytes]]) -> None:
-    lengths = [value for name, value in headers if name == b"content-length"]
-    encodings = [value.lower() for name, value in headers if name == b"transfer-encoding"]
+def _check_framing(framing: list[tuple[bytes, bytes]], headers: list[tuple[bytes, bytes]]) -> None:
+    lengths = [value for name, value in framing if name == b"content-length"]
+    encodings = [value.lower() for name, value in framing if name == b"transfer-encoding"]
     if len(lengths) > 1:
         raise HeadError(400, "InvalidRequest", "Content-Length is given more than once")
     if lengths and _DIGITS.fullmatch(lengths[0]) is None:
         raise HeadError(400, "InvalidRequest", "Content-Length is not a number")
-    if encodings and lengths:
+    # With botocore's length, the chunks decide, and the connection ends after the response (RFC 9112, 6.1).
+    if encodings and lengths and (b"x-amz-decoded-content-length", lengths[0]) not in headers:
         raise HeadError(
             400, "InvalidRequest", "Content-Length and Transfer-Encoding exclude each other"
         )

@@ -506,6 +506,22 @@ async def test_a_bad_head_is_answered_and_ends_the_connection(serving):
         assert answer.endswith(b"InvalidRequest")
 
 
+@pytest.mark.parametrize(("decoded_length", "status"), [(b"1", b"200"), (b"2", b"400")])
+async def test_the_length_that_botocore_leaves_beside_chunks_ends_the_connection(
+    serving, decoded_length, status
+):
+    async with serving() as (connect, _, _):
+        stream = await connect()
+        await stream.send_all(
+            b"PUT /1 HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n"
+            b"x-amz-decoded-content-length: %b\r\n\r\n3\r\nabc\r\n0\r\n\r\n"
+            b"GET /smuggled HTTP/1.1\r\nHost: h\r\n\r\n" % decoded_length
+        )
+        answer = await until_closed(stream)
+    assert answer.startswith(b"HTTP/1.1 " + status)
+    assert answer.count(b"HTTP/1.1 ") == 1
+
+
 @pytest.mark.slow
 async def test_slow_and_idle_clients_are_disconnected(serving):
     async with serving(sweep_seconds=0.05) as (connect, server, handler):
