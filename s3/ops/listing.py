@@ -228,7 +228,8 @@ async def list_objects_v1(context: Context, request: S3Request, parsed: ListRequ
     truncated = listing.resume is not None
     xml = element("Name", request.bucket) + params.element("Prefix", params.prefix)
     xml += params.element("Marker", marker)
-    if truncated and params.delimiter:
+    # Without a delimiter, AWS leaves the marker out, but the clients of MinIO rely on it.
+    if truncated and (params.delimiter or context.dialect is not None):
         xml += params.element("NextMarker", listing.entries[-1].key)
     xml += element("MaxKeys", params.max_keys)
     xml += params.element("Delimiter", params.delimiter or None)

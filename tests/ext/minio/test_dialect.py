@@ -346,3 +346,13 @@ async def test_a_bucket_policy_reads_back_as_it_was_written_until_it_is_edited_e
     await send(store, "PUT", body=json.dumps(stored), headers=OF_STORECTL, policy="")
     shown = json.loads((await send(store, "GET", policy="")).body)
     assert (list(shown), shown["Statement"][0]["Action"]) == (["Statement"], "s3:PutObject")
+
+
+@pytest.mark.parametrize(
+    ("lenient", "max_keys", "has_marker"),
+    [(True, "2", True), (True, "3", False), (False, "2", False)],
+)
+async def test_every_truncated_listing_has_a_next_marker(lenient, max_keys, has_marker):
+    store = await new_store("a", "b", "c", lenient=lenient)
+    answer = await send(store, "GET", **{"max-keys": max_keys})
+    assert (b"<NextMarker>b</NextMarker>" in answer.body) is has_marker
