@@ -137,6 +137,11 @@ def _is_list_parts(query: QueryString, _headers: Headers) -> bool:
     return "part" not in query
 
 
+def _is_list_annotations(query: QueryString, _headers: Headers) -> bool:
+    """Returns False for GetObjectAnnotation, which is not supported."""
+    return "annotationName" not in query
+
+
 def _is_list_v2(query: QueryString, _headers: Headers) -> bool:
     return query.get("list-type") == "2"
 
@@ -707,6 +712,16 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
         action="s3:GetObjectTagging",
         version_action="s3:GetObjectVersionTagging",
         run=tagging.get_object_tagging,
+    ),
+    S3Operation(
+        "ListObjectAnnotations",
+        "GET",
+        OBJECT,
+        query="annotation",
+        when=_is_list_annotations,
+        action="s3:GetObject",
+        version_action="s3:GetObjectVersion",
+        run=tagging.list_object_annotations,
     ),
     S3Operation(
         "PutObjectTagging",

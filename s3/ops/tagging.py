@@ -1,4 +1,4 @@
-"""Operations on the tags of objects and buckets."""
+"""Operations on the tags of objects and buckets, and on the annotations of objects."""
 
 from functools import partial
 
@@ -13,7 +13,7 @@ from s3.objects.tags import MAX_BUCKET_TAGS, MAX_OBJECT_TAGS, parse_tagging, tag
 from s3.ops.updates import write_attributes, write_settings
 from s3.protocol.messages import Response
 from s3.protocol.version_ids import version_headers
-from s3.protocol.xml import xml_response
+from s3.protocol.xml import element, xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_large_body
 
 _MAX_BODY_BYTES = 256 * 1024
@@ -25,6 +25,16 @@ async def get_object_tagging(_context: Context, request: S3Request) -> Response:
     stored = await request.access.find_version(request.target)
     tags = decode(stored.version.attributes).tags
     return xml_response("Tagging", tagging_xml(tags), *version_headers(bucket, stored.version))
+
+
+async def list_object_annotations(_context: Context, request: S3Request) -> Response:
+    """ListObjectAnnotations. No object has any, but SDKs ask for them when they copy an object in parts."""
+    bucket = await find_bucket(request)
+    stored = await request.access.find_version(request.target)
+    xml = element("Bucket", request.bucket) + element("Key", request.key)
+    xml += element("AnnotationCount", 0)
+    version = version_headers(bucket, stored.version, name=b"x-amz-object-version-id")
+    return xml_response("ListObjectAnnotationsOutput", xml, *version)
 
 
 class PutTags(Parsed, frozen=True):

@@ -71,7 +71,6 @@ _UNSUPPORTED = {
         "session",
     ),
     ResourceType.OBJECT: (
-        "annotation",
         "encryption",
         "renameObject",
         "restore",

@@ -103,6 +103,8 @@ ROUTES = {
     ("GET", "/bucket/some/key?attributes", SIZE): ["GetObject", "GetObjectAttributes"],
     ("GET", "/bucket/some/key?attributes&versionId=null", SIZE):
         ["GetObjectVersion", "GetObjectVersionAttributes"],
+    ("GET", "/bucket/some/key?annotation"): ["GetObject"],
+    ("GET", "/bucket/some/key?annotation&versionId=null"): ["GetObjectVersion"],
     ("GET", "/bucket/some/key?tagging"): ["GetObjectTagging"],
     ("GET", "/bucket/some/key?tagging&versionId=null"): ["GetObjectVersionTagging"],
     ("PUT", "/bucket/some/key?tagging"): ["PutObjectTagging"],

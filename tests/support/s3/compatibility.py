@@ -44,6 +44,7 @@ ROUTER = S3Router([*S3_OPERATIONS, *EXTENSION_OPERATIONS])
 NOTES = {
     "CreateBucket": "with tags; only in the region `s3.region`",
     "CreateMultipartUpload": "a key may have 1,000 open uploads",
+    "ListObjectAnnotations": "the list is always empty, and needs the permission to read the object",
     "PutBucketAcl": "grants to accounts, and to the groups AllUsers and AuthenticatedUsers",
     "PutBucketEncryption": "AES256, and aws:kms with named keys of the cluster; SSE-C can be blocked",
     "PutBucketLifecycleConfiguration": "the storage class of a transition must be [a tier](how-to/cold-tier.md)",

@@ -44,6 +44,10 @@ WITHOUT_EFFECT = {
     "OptionalObjectAttributes": "RestoreStatus is only listed for tiered objects, and this store has none",
     "Tier": "all restores are equally fast",
     "AnnotationDirective": "no object has annotations to copy or to leave out",
+    **dict.fromkeys(
+        ["AnnotationPrefix", "ListObjectAnnotations.ContinuationToken", "MaxAnnotationResults"],
+        "the list of annotations is always empty",
+    ),
     "DisplayName": "it is a comment on the ID",
     "Grantee.Type": "it repeats which of ID, URI and EmailAddress follows",
     "Configurations.ContinuationToken": "these lists are always empty",

@@ -27,6 +27,14 @@ from tests.support.s3.model_store import MODEL, Store
 NEVER_SENT = {
     "RequestCharged": "nobody charges",
     "MissingMeta": "all metadata fits into headers",
+    **dict.fromkeys(
+        [
+            f"ListObjectAnnotations.{name}"
+            for name in ("Annotations", "AnnotationPrefix", "ContinuationToken", "MaxAnnotationResults",
+                         "NextContinuationToken")
+        ],
+        "the list of annotations is always empty",
+    ),
     "EmailAddress": "accounts have none",
     **dict.fromkeys(
         ["BucketArn", "BucketLocationName", "BucketLocationType", "PutObject.Size"], "only for directory buckets"
@@ -168,6 +176,7 @@ async def write_and_read_objects(survey, attributes):
     upload["MultipartUpload"] = {"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}
     for operation in ("ListParts", "ListMultipartUploads", "CompleteMultipartUpload"):
         await survey.ask(store, operation, **upload)
+    await survey.ask(store, "ListObjectAnnotations")
     reading = attributes | {"ChecksumMode": "ENABLED", "ObjectAttributes": _ALL_ATTRIBUTES}
     for operation in ("GetObject", "HeadObject", "GetObjectAttributes"):
         await survey.ask(store, operation, **reading)
