@@ -95,7 +95,8 @@ def _wanted_settings(name: str, bucket: DeclaredBucket) -> dict[str, Any]:
             if value is not UNSET:
                 wanted[field] = setting.parse(setting.format(value)) if value else None
     except S3Error as error:
-        raise ConfigError(f"bucket {name}: {field}: {error.message}") from error
+        details = "".join(f" ({detail}: {text!r})" for detail, text in error.fields.items())
+        raise ConfigError(f"bucket {name}: {field}: {error.message}{details}") from error
     except ValueError as error:
         raise ConfigError(f"bucket {name}: {field}: {error}") from error
     return wanted

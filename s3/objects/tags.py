@@ -12,7 +12,7 @@ MAX_OBJECT_TAGS = 10
 MAX_BUCKET_TAGS = 50
 _MAX_KEY = 128  # characters
 _MAX_VALUE = 256  # characters
-_PUNCTUATION = frozenset("_.:/=+-@")
+_PUNCTUATION = "_.:/=+-@"
 
 
 def parse_tagging(body: bytes, limit: int) -> dict[str, str]:
@@ -68,12 +68,16 @@ def check_tags(
                 "InvalidTag", "Cannot provide multiple Tags with the same key", TagKey=key
             )
         is_reserved = key.lower().startswith("aws:") and not is_imported
-        if not key or not _is_allowed(key, _MAX_KEY) or is_reserved:
-            raise S3Error("InvalidTag", "The TagKey you have provided is invalid", TagKey=key)
-        if not _is_allowed(value, _MAX_VALUE):
+        flaw = _find_flaw(key, _MAX_KEY)
+        if not key or is_reserved:
+            flaw = "it must not be empty, or begin with aws:"
+        if flaw:
+            message = f"The TagKey you have provided is invalid: {flaw}"
+            raise S3Error("InvalidTag", message, TagKey=key)
+        if flaw := _find_flaw(value, _MAX_VALUE):
             raise S3Error(
                 "InvalidTag",
-                "The TagValue you have provided is invalid",
+                f"The TagValue you have provided is invalid: {flaw}",
                 TagKey=key,
                 TagValue=value,
             )
@@ -83,11 +87,14 @@ def check_tags(
     return tags
 
 
-def _is_allowed(text: str, longest: int) -> bool:
-    """Accepts letters with their marks, digits, spaces and some punctuation."""
-    return len(text) <= longest and all(
-        char in _PUNCTUATION or unicodedata.category(char)[0] in "LMNZ" for char in text
-    )
+def _find_flaw(text: str, longest: int) -> str:
+    """Returns why a text cannot be in a tag, or "". Letters may have marks."""
+    if len(text) > longest:
+        return f"it has more than {longest} characters"
+    for char in text:
+        if char not in _PUNCTUATION and unicodedata.category(char)[0] not in "LMNZ":
+            return f"it has the character {char!r}, but only letters, digits, spaces and {_PUNCTUATION} are allowed"
+    return ""
 
 
 def tagging_xml(tags: Mapping[str, str]) -> str:

@@ -302,6 +302,13 @@ def test_an_exported_policy_that_names_a_removed_user_can_be_applied_unchanged(n
     assert "is neither a user" in apply(node, exported, status=3)
 
 
+def test_a_wrong_tag_is_named_with_its_character(node):
+    tags = {"team": "video", "contents": "trailers, posters"}
+    message = apply(node, {"buckets": {"films": {"tags": tags}}}, status=3)
+    assert "TagKey: 'contents'" in message
+    assert "the character ','" in message
+
+
 def test_an_expired_key_does_not_keep_the_rest_from_being_applied(node):
     key = {"secret": SECRET, "expires": "2020-01-01T00:00:00Z"}
     (node.root / "secret").write_text("hush-hush")
