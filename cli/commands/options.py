@@ -141,7 +141,7 @@ def quota_options(command: Callable[..., Any]) -> Callable[..., Any]:
             "--bytes",
             "size",
             callback=parse_size_option,
-            help="The maximum size, such as 10G or 1.5T.",
+            help="The maximum size, such as 10GiB or 1.5TB.",
         ),
     ):
         command = option(command)

@@ -2,7 +2,6 @@
 
 import hashlib
 import json
-import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -18,6 +17,7 @@ from cli.mc.locations import (
     parse_server_location,
 )
 from cli.mc.session import McError, for_each_target, json_line, say
+from cli.output.text import parse_size
 from cluster.state.input_files import read_json_text
 from ext.minio.anonymous import ANONYMOUS_MODES, find_anonymous_mode, with_anonymous_mode
 from s3.protocol.xml import document, element
@@ -168,7 +168,10 @@ def _get_versioning(target: ServerLocation) -> None:
 @click.option("--size", required=True, help="Such as 500MB or 1GiB.")
 def _set_quota(target: ServerLocation, size: str) -> None:
     """Set the quota of a bucket."""
-    count = _parse_size(size)
+    try:
+        count = parse_size(size, letter_base=1000)
+    except ValueError as error:
+        raise McError(f"--size: {error}") from error
     quota = {"quota": count, "quotatype": "hard"}
     target.client.admin("PUT set-bucket-quota", quota, bucket=target.bucket)
     say(
@@ -251,17 +254,6 @@ def _add_event(
     elif not ignore_existing:
         raise McError("the bucket has such a rule already: give --ignore-existing")
     say(f"Successfully added {arn}", arn=arn)
-
-
-def _parse_size(text: str) -> int:
-    """Returns the bytes in a size such as 500MB or 1GiB. Raises McError."""
-    match = re.fullmatch(r"(\d+(?:\.\d+)?) ?(?:([kmgtp])(i?))?b?", text.lower())
-    if match is None:
-        raise McError("--size must be a size such as 500MB or 1GiB")
-    number, prefix, binary = match.groups()
-    base = 1024 if binary else 1000
-    exponent = "kmgtp".index(prefix) + 1 if prefix else 0
-    return int(float(number) * base**exponent)
 
 
 def _is_known(target: ServerLocation) -> bool:

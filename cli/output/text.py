@@ -2,10 +2,12 @@
 
 import re
 from datetime import UTC, datetime
+from decimal import Decimal
 
 from cluster.base.sizes import format_bytes
 
-_SIZE_SHIFTS = {"": 0, "K": 10, "M": 20, "G": 30, "T": 40, "P": 50}
+_SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,9})?) ?(?:([KMGTP])(I?B?)|B?)")
+_SIZE_POWERS = {"": 0, "K": 1, "M": 2, "G": 3, "T": 4, "P": 5}
 _DURATION_UNITS = ((86_400, "day"), (3600, "hour"), (60, "minute"))
 
 
@@ -23,12 +25,17 @@ def format_size(count: int | None) -> str:
     return "-" if count is None else format_bytes(count)
 
 
-def parse_size(text: str) -> int:
-    """Parses a number of bytes with an optional binary unit, such as "1.5 GiB" or "10G". Raises ValueError."""
-    match = re.fullmatch(r"([0-9]{1,15}(?:\.[0-9]{1,3})?) ?([KMGTP]?)(?:i?B)?", text, re.IGNORECASE)
+def parse_size(text: str, *, letter_base: int = 1024) -> int:
+    """Parses a number of bytes. "2TB" is decimal, and "2TiB" and "2Ti" are binary. Raises ValueError.
+
+    `letter_base` is that of a single letter, as in "2T", which is decimal for MinIO's client.
+    """
+    match = _SIZE.fullmatch(text.upper())
     if match is None:
-        raise ValueError(f"{text!r} is not a size such as 500, 10G or 1.5TiB")
-    return int(float(match[1]) * (1 << _SIZE_SHIFTS[match[2].upper()]))
+        raise ValueError(f"{text!r} is not a size such as 500, 10GB or 1.5TiB")
+    number, letter, suffix = match.groups("")
+    base = {"": letter_base, "B": 1000}.get(suffix, 1024)
+    return int(Decimal(number) * base ** _SIZE_POWERS[letter])
 
 
 def format_duration(seconds: float) -> str:
