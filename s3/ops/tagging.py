@@ -31,7 +31,7 @@ async def list_object_annotations(_context: Context, request: S3Request) -> Resp
     """ListObjectAnnotations. No object has any, but SDKs ask for them when they copy an object in parts."""
     bucket = await find_bucket(request)
     stored = await request.access.find_version(request.target)
-    xml = element("Bucket", request.bucket) + element("Key", request.key)
+    xml = element("Bucket", request.bucket) + element("Key", request.key.decode())
     xml += element("AnnotationCount", 0)
     version = version_headers(bucket, stored.version, name=b"x-amz-object-version-id")
     return xml_response("ListObjectAnnotationsOutput", xml, *version)

@@ -13,6 +13,7 @@ async def test_the_list_is_empty_and_nothing_else_is_supported():
     await client.put("/bucket/key", b"data")
     listed = await client("GET", "/bucket/key", "annotation")
     assert (listed.status, listed.texts("AnnotationCount")) == (200, ["0"])
+    assert listed.texts("Key") == ["key"]
     with pytest.raises(S3Error, match="NoSuchKey"):
         await client("GET", "/bucket/missing", "annotation")
     for method in "GET", "PUT", "DELETE":
