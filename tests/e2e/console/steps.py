@@ -1,12 +1,13 @@
 """Steps that the tests of several pages share."""
 
 import json
-from urllib.parse import unquote
+from urllib.parse import parse_qs, unquote, urlsplit
 
 from cli.client import send_request
 from cli.s3_client import send_s3
 from cluster.admin.api import iam
 
+S3 = "**/api/v1/s3?*"
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
 
@@ -67,6 +68,25 @@ def sign_in_with_policy(console, node, user, *statements):
 def amounts(page):
     """Returns the lines in which the open dialog counts what it would delete."""
     return page.get_by_role("list", name="Amount").get_by_role("listitem")
+
+
+def left_out(page):
+    """Returns the lines in which the open dialog names what it has not moved or copied."""
+    return page.get_by_role("list", name="Left out").get_by_role("listitem")
+
+
+def intercept(page, method, key, handle):
+    """Passes the route of the next S3 request with this method and key to `handle`."""
+    seen = []
+
+    def decide(route):
+        named = parse_qs(urlsplit(route.request.url).query).get("key")
+        if seen or (route.request.method, named) != (method, [key]):
+            return route.fallback()
+        seen.append(route)
+        return handle(route)
+
+    page.route(S3, decide)
 
 
 def lose_the_answer(route):

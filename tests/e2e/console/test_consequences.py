@@ -65,7 +65,9 @@ def test_a_deletion_counts_its_objects_and_the_count_can_be_stopped(console, pag
     console.check("delete-counting")
     console.press("Stop counting")
     expect(page.get_by_text("The count is incomplete")).to_be_visible()
+    expect(page.get_by_role("dialog").get_by_role("button", name="Delete")).to_be_disabled()
     page.unroute_all()
+    console.press("Count again")
     submit(console, "Delete")
     assert contents(node, "counted").keys() == {"dir2", "file", "filed"}
 

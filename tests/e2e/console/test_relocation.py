@@ -2,7 +2,6 @@
 
 import random
 from concurrent.futures import ThreadPoolExecutor
-from urllib.parse import parse_qs, urlsplit
 
 import pytest
 from playwright.sync_api import expect
@@ -11,11 +10,14 @@ from cli.client import send_request
 from cli.s3_client import send_s3
 from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
 from tests.e2e.console.steps import (
+    S3,
     VERSIONING,
     choose,
     contents,
     fill_bucket,
     fill_form,
+    intercept,
+    left_out,
     lose_the_answer,
     read,
     sign_in_with_policy,
@@ -27,31 +29,12 @@ from tests.support.e2e.callers import CONSOLE
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
-S3 = "**/api/v1/s3?*"
 PROPERTIES = {
     "content-type": "text/csv",
     "cache-control": "max-age=60",
     "x-amz-meta-colour": "blue",
     "x-amz-website-redirect-location": "/elsewhere",
 }
-
-
-def intercept(page, method, key, handle):
-    """Passes the route of the next S3 request with this method and key to `handle`."""
-    seen = []
-
-    def decide(route):
-        named = parse_qs(urlsplit(route.request.url).query).get("key")
-        if seen or (route.request.method, named) != (method, [key]):
-            return route.fallback()
-        seen.append(route)
-        return handle(route)
-
-    page.route(S3, decide)
-
-
-def left_out(page):
-    return page.get_by_role("list", name="Left out").get_by_role("listitem")
 
 
 def rename(console, name, new_name):
@@ -265,7 +248,7 @@ def test_another_object_is_not_taken_for_a_copy_whose_answer_is_lost(console, pa
     rename(console, "old", "new")
     expect(page.get_by_role("alert")).to_contain_text("Choose Rename again")
     console.press("Rename")
-    expect(left_out(page)).to_contain_text("taken, perhaps by the copy whose answer was lost")
+    expect(left_out(page)).to_have_text(["old: The new name is taken."])
     assert contents(node, "doubtful") == {"old": b"mine", "new": b"ours"}
 
 
@@ -323,7 +306,6 @@ def test_a_move_whose_session_ends_says_so_and_can_be_finished(console, page, no
     console.submit_password(node.access_key, node.secret_key)
     choose(page, "old", "Rename")
     page.get_by_label("New name").fill("new")
-    page.get_by_label("Replace objects").check()  # a copy may have been made without its deletion
     console.press("Rename")
     merge(console)
     expect(page.get_by_role("dialog")).to_have_count(0)
@@ -365,9 +347,9 @@ def test_a_write_during_a_move_is_not_lost(console, page, node, method, key):
     intercept(page, method, key, write_first)
     rename(console, "old", "new")
     expect(left_out(page)).to_contain_text("It has changed meanwhile")
+    console.press("Rename")
+    expect(left_out(page)).to_contain_text("It has changed meanwhile")
     assert read(node, bucket, "old").body == b"second"
-    submit(console, "Rename")
-    assert contents(node, bucket) == {"new": b"second"}
 
 
 def test_a_name_that_was_found_is_renamed_in_its_own_directory(console, page, node):

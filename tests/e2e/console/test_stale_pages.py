@@ -247,7 +247,7 @@ def test_a_deletion_spares_a_newer_object_and_keeps_its_promise_of_versions(cons
     fill_bucket(node, "doomed", {"dir/a": b"new"})
     choose(page, "a", "Delete")
     expect(page.get_by_role("dialog")).to_contain_text("doomed/dir/a")
-    expect_refusal(console, "Delete")
+    expect_refusal(console, "Delete", "dir/a: It has changed meanwhile")
 
     put_setting(node, "doomed", "versioning", VERSIONING.decode())
     console.visit("/objects/doomed?prefix=dir/")

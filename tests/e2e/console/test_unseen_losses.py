@@ -120,7 +120,7 @@ def test_a_rename_replaces_only_the_object_that_it_has_shown(console, page, node
     expect(page.get_by_role("dialog")).to_contain_text("No object to replace")
     send_s3(node.state, "PUT", "renaming", "b", body=b"theirs")
     console.press("Rename")
-    expect(page.get_by_role("alert")).to_contain_text("meanwhile, so nothing was done")
+    expect(page.get_by_role("alert")).to_contain_text("1 object could not be renamed")
     assert contents(node, "renaming") == {"a": b"mine", "b": b"theirs"}
     expect(page.get_by_role("list", name="To be replaced")).to_have_text("renaming/b")
     console.check("to-be-replaced")

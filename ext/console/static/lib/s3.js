@@ -4,6 +4,7 @@
 // uses XMLHttpRequest, because `fetch` cannot report the progress of an upload.
 
 import { ApiError, apiUrl, CSRF_HEADERS, failure } from "./api.js";
+import { sentence } from "./format.js";
 
 const ENTITIES = { amp: "&", lt: "<", gt: ">", quot: '"', apos: "'" };
 const MESSAGES = {
@@ -80,6 +81,11 @@ export function textOf(parent, ...path) {
   return path.reduce((node, name) => children(node, name)[0], parent)?.textContent ?? null;
 }
 
+/** Adds to the message of a denial the id by which an administrator finds its cause, if there is one. */
+export function withRequestId(message, requestId) {
+  return requestId ? `${sentence(message)} The request id is ${requestId}.` : message;
+}
+
 class Markup {
   constructor(text) {
     this.toString = () => text;
@@ -95,16 +101,17 @@ function serialize(part) {
   return `${part}`.replace(/[&<>\r]/g, (character) => `&#${character.charCodeAt(0)};`);
 }
 
-function errorOf({ status, responseText: text }) {
+function errorOf(request) {
+  const { status, responseText: text } = request;
   if (!status) return new ApiError(0, `The node at ${location.host} does not answer.`);
   // An error repeats the key, so it need not be valid XML.
   const field = (name) => unescapeXml(new RegExp(`<${name}>([^<]*)`).exec(text)?.[1] ?? "");
   const code = field("Code");
   const isGeneric = code !== "AccessDenied" || /^Access Denied\.?$/i.test(field("Message"));
   const message = (isGeneric && MESSAGES[code]) || field("Message") || adminError(text);
-  return Object.assign(failure(status, message ?? `The server answered with status ${status}.`), {
-    code,
-  });
+  const explanation = message ?? `The server answered with status ${status}.`;
+  const requestId = status === 403 && request.getResponseHeader("x-amz-request-id");
+  return Object.assign(failure(status, withRequestId(explanation, requestId)), { code });
 }
 
 function adminError(text) {

@@ -52,7 +52,8 @@ export function openDialog({ title, subject, body, footer, kind, onsubmit }) {
 /**
  * Opens a form, and calls `action(values, signal, current)` when it is submitted. An error is shown in
  * the dialog, which then stays open, and `onFailure` is called. `submit` labels the button, and `danger`
- * colours it.
+ * colours it. A form that disables the button gives its own `submitButton` as `submit`. With `freezes`,
+ * the inputs cannot be changed while the action runs.
  *
  * A form that changes something which exists must give its Shown as `shown`. The action then runs only
  * if that is confirmed, and gets its state as `current`.
@@ -60,16 +61,22 @@ export function openDialog({ title, subject, body, footer, kind, onsubmit }) {
  * Resolves to the result of the action, or true if it has none, or undefined if the user cancels.
  * Closing the dialog aborts `signal`. An action that goes on is awaited, and its outcome still counts.
  */
-export function formDialog({ body, submit, danger, shown, action, onFailure, ...frame }) {
+export function formDialog({ body, submit, danger, freezes, shown, action, onFailure, ...frame }) {
   const problem = h("div", { role: "alert" });
-  const confirm = button(submit, { type: "submit", kind: danger ? "primary danger" : "primary" });
+  const confirm = submit instanceof Element ? submit : submitButton(submit, { danger });
   const attempts = [];
   let result;
   const run = async (form) => {
     fill(problem);
     const values = formValues(form);
-    const current = await shown?.confirm();
-    result = (await action?.(values, dialog.signal, current)) ?? true;
+    const frozen = freezes ? form.querySelectorAll("input:enabled") : [];
+    for (const input of frozen) input.disabled = true;
+    try {
+      const current = await shown?.confirm();
+      result = (await action?.(values, dialog.signal, current)) ?? true;
+    } finally {
+      for (const input of frozen) input.disabled = false;
+    }
     dialog.close();
   };
   const showError = (error) => {
@@ -84,6 +91,11 @@ export function formDialog({ body, submit, danger, shown, action, onFailure, ...
     onsubmit: (form) => attempts.push(whileBusy(confirm, () => run(form), showError)),
   });
   return dialog.closed.then(() => Promise.all(attempts)).then(() => result);
+}
+
+/** Returns the button that submits a `formDialog`. */
+export function submitButton(label, { danger } = {}) {
+  return button(label, { type: "submit", kind: danger ? "primary danger" : "primary" });
 }
 
 /** Asks before an action that destroys something. The options are those of `formDialog`. */

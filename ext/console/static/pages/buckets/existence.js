@@ -3,11 +3,13 @@
 import { api, ApiError } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { navigate } from "../../lib/router.js";
-import { children, s3, textOf } from "../../lib/s3.js";
+import { s3 } from "../../lib/s3.js";
 import { caller, may } from "../../lib/session.js";
-import { confirmDialog, formDialog } from "../../ui/dialog.js";
+import { confirmDialog, formDialog, submitButton } from "../../ui/dialog.js";
 import { checkbox, field, select } from "../../ui/form.js";
 import { toast, toastError } from "../../ui/toast.js";
+import { expand } from "../objects/expansion.js";
+import { listUploads } from "../objects/listing.js";
 import { Removal } from "../objects/removal.js";
 import { encryptionDocument, versioningDocument, writeSetting } from "./configuration.js";
 
@@ -80,51 +82,50 @@ async function create({ bucket, account = "", hasVersions, isEncrypted, hasLock 
 
 /** Asks, deletes a bucket, if need be with its content, and returns to the list. */
 export async function deleteBucket(bucket) {
-  const removal = new Removal(bucket);
-  const everything = [{ key: "", isDirectory: true }];
-  function count({ target }) {
-    if (target.checked) removal.preview(everything, { withVersions: true });
-    else removal.census.clear();
+  const submit = submitButton("Delete bucket", { danger: true });
+  const removal = new Removal(bucket, holdSubmit);
+  const choice = checkbox("Delete all objects and versions in it, too", {
+    name: "withContent",
+    hint: "Otherwise the bucket must be empty. Keep this page open until it is done.",
+    onchange: prepare,
+  });
+  function holdSubmit() {
+    submit.disabled = choice.control.checked && !removal.inventory.entries;
+  }
+  function prepare() {
+    if (!choice.control.checked) return removal.inventory.clear();
+    removal.prepare((signal) => listContent(bucket, signal), { withVersions: true });
   }
   async function action({ name, withContent }, signal) {
     if (name !== bucket) throw new ApiError(400, "The name does not match.");
-    if (withContent) {
-      await removal.run(everything, { withVersions: true, signal });
-      await abortUploads(bucket, signal);
-    }
+    if (withContent) await removal.run(signal);
     signal.throwIfAborted();
-    await s3("DELETE", { bucket });
+    await s3("DELETE", { bucket }).catch((error) => {
+      if (!withContent || error.code !== "BucketNotEmpty") throw error;
+      const problem = "The bucket is kept, because a client has written to it since the count.";
+      throw new ApiError(409, `Deleted ${removal.summary}. ${problem}`);
+    });
   }
   const isDone = await confirmDialog({
     title: `Delete ${bucket}?`,
     body: [
       h("p", "The bucket and its settings will be deleted. This cannot be undone."),
-      checkbox("Delete all objects and versions in it, too", {
-        name: "withContent",
-        hint: "Otherwise the bucket must be empty. Keep this page open until it is done.",
-        onchange: count,
-      }),
-      removal.census.element,
+      choice,
+      removal.inventory.element,
       field("Type the name of the bucket to confirm", { name: "name", required: true }),
       removal.element,
     ],
-    submit: "Delete bucket",
+    submit,
+    freezes: true,
     action,
   });
-  removal.census.clear();
+  removal.inventory.clear();
   if (!isDone) return;
   toast(`The bucket ${bucket} is deleted.`);
   navigate("/buckets");
 }
 
-async function abortUploads(bucket, signal) {
-  for (;;) {
-    const query = { uploads: "", "encoding-type": "url" };
-    const uploads = children((await s3("GET", { bucket, query, signal })).xml, "Upload");
-    if (!uploads.length) return;
-    for (const upload of uploads) {
-      const key = decodeURIComponent(textOf(upload, "Key"));
-      await s3("DELETE", { bucket, key, query: { uploadId: textOf(upload, "UploadId") }, signal });
-    }
-  }
+async function* listContent(bucket, signal) {
+  yield* expand(bucket, [{ key: "", isDirectory: true }], { withVersions: true, signal });
+  yield* listUploads(bucket, signal);
 }

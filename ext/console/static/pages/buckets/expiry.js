@@ -6,6 +6,7 @@ import { plural } from "../../lib/format.js";
 import { confirmDialog } from "../../ui/dialog.js";
 import { banner } from "../../ui/layout.js";
 import { Census, isCurrent, isOld } from "../objects/census.js";
+import { expand } from "../objects/expansion.js";
 import { keyText } from "../objects/names.js";
 
 const DAY_MS = 86_400_000;
@@ -20,9 +21,10 @@ export async function confirmExpiry(bucket, values, before) {
   const isChanged = DECISIVE.some((name) => (rule[name] || "") !== (before[name] || ""));
   const rows = rowsToCount(rule);
   if (!isChanged || !rule.isEnabled || !rows.length) return;
-  const census = new Census(bucket);
+  const census = new Census();
   const withVersions = expiresOldVersions(rule);
-  census.count([{ key: rule.prefix, isDirectory: true }], rows, { withVersions });
+  const covered = [{ key: rule.prefix, isDirectory: true }];
+  census.count((signal) => expand(bucket, covered, { withVersions, signal }), rows);
   const isAgreed = await confirmDialog({
     title: "Save a rule that deletes?",
     subject: `Bucket ${bucket}`,

@@ -16,7 +16,7 @@ import { findObject } from "./listing.js";
 import { lock } from "./lock.js";
 import { baseName, keyText } from "./names.js";
 import { preview } from "./preview.js";
-import { confirmRemoval } from "./removal.js";
+import { confirmRemoval } from "./removal-dialog.js";
 import { shards } from "./shards.js";
 import { openShareDialog } from "./share.js";
 import { tags } from "./tags.js";
@@ -34,7 +34,8 @@ export function openDetails(bucket, key, onChange) {
   let loading = new AbortController();
   let entry; // a promise of the object as it was when the section was loaded
   async function show(name) {
-    entry = findObject(bucket, key).catch(() => null);
+    entry = findObject(bucket, key);
+    entry.catch(() => null); // only a deletion needs it, and then reports the error
     loading.abort();
     loading = new AbortController();
     const signal = AbortSignal.any([dialog.signal, loading.signal]);
@@ -46,7 +47,7 @@ export function openDetails(bucket, key, onChange) {
     if (!signal.aborted) fill(content, section);
   }
   async function remove() {
-    if (await confirmRemoval(bucket, [(await entry) ?? { key }])) dialog.close();
+    if (await confirmRemoval(bucket, [(await entry) ?? { key, isDeleted: true }])) dialog.close();
     await onChange();
   }
   const names = Object.keys(SECTIONS).filter(

@@ -15,13 +15,13 @@ export async function listObjects({ bucket, prefix, delimiter, limit, cursor, si
   };
 }
 
-/** Resolves to the entry of one object, or to null if there is none or the caller may not list it. */
+/** Resolves to the entry of one object, or to null if there is none or the caller may not see it. */
 export async function findObject(bucket, key, signal) {
   try {
     const { entries } = await listObjects({ bucket, prefix: key, limit: 1, signal });
     return entries.find((entry) => entry.key === key) ?? null;
   } catch (error) {
-    if (error.status === 403) return null;
+    if (error.status === 403) return findWithoutListing(bucket, key, signal);
     throw error;
   }
 }
@@ -52,6 +52,32 @@ export async function listWithDeleted(options) {
       .map(({ versionId, ...entry }) => entry),
     next: next && { key: next.key }, // skips the older versions of the last key
   };
+}
+
+/** Yields the incomplete uploads of a bucket a page at a time. Each has a `key` and an `uploadId`. */
+export async function* listUploads(bucket, signal) {
+  let markers = {};
+  while (markers) {
+    const root = await list({ bucket, signal }, { uploads: "", ...markers });
+    const uploads = children(root, "Upload").map((node) => ({
+      key: decodeURIComponent(textOf(node, "Key")),
+      uploadId: textOf(node, "UploadId"),
+    }));
+    yield uploads;
+    const last = textOf(root, "IsTruncated") === "true" && uploads.at(-1);
+    markers = last && { "key-marker": last.key, "upload-id-marker": last.uploadId };
+  }
+}
+
+async function findWithoutListing(bucket, key, signal) {
+  try {
+    const { headers } = await s3("HEAD", { bucket, key, signal });
+    const size = Number(headers["content-length"]);
+    return { key, size, etag: headers.etag, modified: Date.parse(headers["last-modified"]) };
+  } catch (error) {
+    if ([400, 403, 404].includes(error.status)) return null; // 400 is for SSE-C
+    throw error;
+  }
 }
 
 async function list({ bucket, prefix, delimiter, limit, signal }, more) {

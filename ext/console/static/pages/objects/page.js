@@ -18,6 +18,7 @@ import { bucketHeader } from "../buckets/header.js";
 import { historyLink } from "../logs/history.js";
 import { openDetails } from "./details.js";
 import { downloadArchive, downloadObject } from "./download.js";
+import { outermost } from "./expansion.js";
 import { acceptDrops, pickFiles } from "./files.js";
 import { listObjects, listWithDeleted } from "./listing.js";
 import { keyLabel, keyText, requireNoDots } from "./names.js";
@@ -25,7 +26,7 @@ import { checkNullVersion } from "./null-version.js";
 import { pathSteps } from "./path.js";
 import { iconFor } from "./preview.js";
 import { openRelocation } from "./relocation-dialog.js";
-import { confirmRemoval } from "./removal.js";
+import { confirmRemoval } from "./removal-dialog.js";
 import { openRewind } from "./rewind.js";
 import { findBelow } from "./search.js";
 import { openShareDialog } from "./share.js";
@@ -415,9 +416,10 @@ class Directory {
       all.checked = chosen.length === entries.length;
       all.indeterminate = chosen.length > 0 && !all.checked;
     }
-    const names = chosen.map(({ key }) => key.slice(this.prefix.length));
+    const items = outermost(chosen);
+    const names = items.map(({ key }) => key.slice(this.prefix.length));
     const download = () => downloadArchive(this.bucket, this.prefix, names);
-    const movable = chosen.filter((entry) => this.#canRelocate(entry));
+    const movable = items.filter((entry) => this.#canRelocate(entry));
     const relocate = (label, icon) =>
       movable.length > 0 &&
       button(label, { icon, kind: "small", onclick: () => this.#relocate(label, movable) });
@@ -431,7 +433,7 @@ class Directory {
       button("Delete", {
         icon: "trash",
         kind: "small danger",
-        onclick: () => this.#remove(chosen),
+        onclick: () => this.#remove(items),
       }),
       button("Clear the selection", {
         icon: "close",

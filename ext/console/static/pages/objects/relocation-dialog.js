@@ -1,109 +1,190 @@
-// The dialog that renames, moves or copies the entries of a directory.
+// The dialog that renames, moves or copies the entries of a listing.
 
 import { ApiError, apiEvents, isOutage } from "../../lib/api.js";
 import { fill, h, patch, uniqueId } from "../../lib/dom.js";
 import { formatPercent, plural, sentence } from "../../lib/format.js";
 import { debounce } from "../../lib/poll.js";
 import { textOf } from "../../lib/s3.js";
-import { confirmDialog, formDialog } from "../../ui/dialog.js";
+import { beginUnfinished, endUnfinished } from "../../lib/unfinished.js";
+import { confirmDialog, formDialog, submitButton } from "../../ui/dialog.js";
 import { checkbox, field, formValues } from "../../ui/form.js";
 import { meter } from "../../ui/layout.js";
+import { longList } from "../../ui/long-list.js";
 import { toast } from "../../ui/toast.js";
 import { readSetting, readVersioningIfAllowed } from "../buckets/configuration.js";
 import { listBuckets } from "../buckets/page.js";
+import { isCurrent } from "./census.js";
+import {
+  commonParent,
+  plan,
+  requireDisjoint,
+  requireDistinct,
+  requireTypedWell,
+  withNewKeys,
+} from "./destinations.js";
+import { expand } from "./expansion.js";
+import { Inventory } from "./inventory.js";
 import { listObjects } from "./listing.js";
-import { baseName, entryList, keyText, parentOf, requireNoDots } from "./names.js";
-import { Relocation, requireDisjoint } from "./relocation.js";
+import { baseName, entryList, keyLabel, keyText, parentOf } from "./names.js";
+import { Relocation } from "./relocation.js";
 import { Replacements } from "./replacements.js";
 
 const PAST = { Rename: "Renamed", Move: "Moved", Copy: "Copied" };
 const MOST_SUGGESTED = 100;
+const WAY_OUT = "Take the directories in it one by one, or use an S3 client.";
 
 /**
- * Opens the dialog for entries of one directory. `verb` is "Rename", "Move" or "Copy". Resolves when it
- * has closed, and no more requests are being sent.
+ * Opens the dialog for entries of which none lies in another. `verb` is "Rename", "Move" or "Copy".
+ * Resolves when it has closed, and no more requests are being sent.
  */
-export async function openRelocation(verb, bucket, entries) {
-  const [isMove, past, status] = [verb !== "Copy", PAST[verb], h("div.stack", { hidden: true })];
-  const prefix = parentOf(entries[0]);
-  const relocation = new Relocation(bucket, {
-    isMove,
-    onProgress: () => patch(status, progress(relocation, past)),
-  });
-  const summary = () => `${past} ${plural(relocation.count, "object")}.`;
-  const replacements = new Replacements();
-  let agreed = null; // the last destination that was free, or into which the user has chosen to merge
-  let hasSessionEnded = false; // while objects were being taken
-  const noteEnd = () => (hasSessionEnded = true);
-  async function action(values, signal) {
-    const { destination, planned } = plan(bucket, entries, values);
-    requireTypedWell(prefix, entries, values);
-    if (destination === bucket) requireDisjoint(planned);
+export function openRelocation(verb, bucket, entries) {
+  return new RelocationDialog(verb, bucket, entries).open();
+}
+
+class RelocationDialog {
+  #status = h("div.stack", { hidden: true });
+  #preview = h("div");
+  #inventory = new Inventory({ wayOut: WAY_OUT, onChange: () => this.#showDestination() });
+  #replacements = new Replacements(() => this.#holdSubmit());
+  #agreed = null; // the last destination that was free, or into which the user has chosen to merge
+  #hasSessionEnded = false; // while objects were being taken
+
+  constructor(verb, bucket, entries) {
+    Object.assign(this, { verb, bucket, entries, past: PAST[verb] });
+    this.prefix = commonParent(entries);
+    this.submit = submitButton(verb);
+    this.inputs = this.#inputs();
+    this.relocation = new Relocation(bucket, {
+      isMove: verb !== "Copy",
+      onProgress: () => patch(this.#status, progress(this.relocation, this.past)),
+    });
+  }
+
+  async open() {
+    const { verb, bucket, entries, relocation } = this;
+    const hints = await notes(bucket, relocation.isMove);
+    const row = { label: `To be ${this.past.toLowerCase()}`, noun: "object", selects: isCurrent };
+    this.#inventory.take((signal) => expand(bucket, entries, { signal }), [row]);
+    const isDone = await formDialog({
+      title: `${verb} ${entries.length === 1 ? "this item" : plural(entries.length, "item")}`,
+      body: [
+        entryList(bucket, entries, "Source"),
+        this.#inventory.element,
+        this.inputs,
+        hints,
+        this.#status,
+      ],
+      submit: this.submit,
+      freezes: true,
+      action: (values, signal) => this.#confirm(values, signal),
+      onFailure: () => this.#showDestination(),
+    });
+    endUnfinished();
+    this.#inventory.clear();
+    if (this.#hasSessionEnded) {
+      const rest = `The session has ended before the rest. ${this.#wayOn}`;
+      toast(`${this.#summary} ${rest}`, "warning", { isLasting: true });
+    } else if (isDone || relocation.count) {
+      toast(this.#summary, isDone ? "ok" : "warning");
+    }
+  }
+
+  get #summary() {
+    return `${this.past} ${plural(this.relocation.count, "object")}.`;
+  }
+
+  get #wayOn() {
+    return `Nothing is lost, but some objects may have both names. Choose ${this.verb} again to continue.`;
+  }
+
+  #inputs() {
+    const { verb, bucket, entries, prefix } = this;
+    return h(
+      "div.stack",
+      { oninput: () => this.#showDestination() },
+      verb !== "Rename" && placeInputs(bucket, prefix),
+      entries.length === 1 && nameInput(baseName(entries[0].key)),
+      entries.some((entry) => parentOf(entry) !== prefix) &&
+        checkbox("Keep the directories in their paths", { name: "keepsPaths" }),
+      this.#preview,
+      checkbox("Replace objects that have the same name", {
+        name: "replaces",
+        hint: "They are lost, unless their bucket keeps versions.",
+      }),
+      this.#replacements.element,
+    );
+  }
+
+  #showDestination() {
+    const values = formValues(this.inputs);
+    const { destination, planned } = plan(this.bucket, this.entries, values);
+    const targets = planned.map(({ to }) => ({ key: to }));
+    fill(
+      this.#preview,
+      h("p.muted", "Destination"),
+      entryList(destination, targets, "Destination"),
+    );
+    const objects = this.#inventory.entries;
+    if (values.replaces && objects) {
+      this.#replacements.show(destination, planned, this.relocation.remaining(objects));
+    } else {
+      this.#replacements.clear();
+    }
+  }
+
+  #holdSubmit() {
+    this.submit.disabled = !this.#inventory.entries || !this.#replacements.etags;
+  }
+
+  async #confirm(values, signal) {
+    const replaced = this.#replacements.etags;
+    const { destination, planned } = plan(this.bucket, this.entries, values);
+    requireTypedWell(this.entries, values);
+    requireDistinct(planned);
+    if (destination === this.bucket) requireDisjoint(planned);
     const place = JSON.stringify([destination, planned]);
-    if (place !== agreed) {
-      if (relocation.hasCopied) {
-        throw new ApiError(
-          409,
-          "Objects are at the former destination already. Go on with that, or cancel.",
-        );
+    if (place !== this.#agreed) {
+      if (this.relocation.hasCopied) {
+        const problem = "Objects are at the former destination already.";
+        throw new ApiError(409, `${problem} Go on with that, or cancel.`);
       }
       await confirmMerge(destination, planned, signal);
-      agreed = place;
+      this.#agreed = place;
     }
-    await replacements.confirm();
-    status.hidden = false;
-    fill(status, progress(relocation, past));
+    beginUnfinished(`${this.#describe(destination, planned)} has stopped halfway. ${this.#wayOn}`);
+    const objects = withNewKeys(this.#inventory.entries, planned);
+    await this.#run(objects, { destination, replaced, signal });
+    endUnfinished();
+    const { refused, count } = this.relocation;
+    if (!refused.length) return;
+    const rest = `${plural(refused.length, "object")} could not be ${this.past.toLowerCase()}.`;
+    throw new ApiError(409, count ? `${this.#summary} ${rest}` : rest);
+  }
+
+  #describe(destination, [{ key, to }, ...others]) {
+    const [source, target] = [`${this.bucket}/${key}`, `${destination}/${to}`].map(keyLabel);
+    const more = others.length ? `, and of ${plural(others.length, "other item")},` : "";
+    return `The ${this.verb.toLowerCase()} of ${source} to ${target}${more}`;
+  }
+
+  async #run(objects, options) {
+    const { relocation } = this;
+    const noteEnd = () => (this.#hasSessionEnded = true);
+    fill(this.#status, progress(relocation, this.past)).hidden = false;
     apiEvents.addEventListener("unauthenticated", noteEnd);
     try {
-      await relocation.run(planned, { destination, replaces: values.replaces, signal });
+      await relocation.run(objects, options);
     } catch (error) {
       if (!isOutage(error)) throw error;
-      const advice = `${summary()} Nothing is lost. Choose ${verb} again to continue.`;
-      throw new ApiError(error.status, `${sentence(error.message)} ${advice}`);
+      throw new ApiError(
+        error.status,
+        `${sentence(error.message)} ${this.#summary} ${this.#wayOn}`,
+      );
     } finally {
       apiEvents.removeEventListener("unauthenticated", noteEnd);
-      fill(status, refusals(relocation.refused, prefix));
-      status.hidden = !relocation.refused.count;
+      fill(this.#status, refusals(relocation.refused, this.prefix));
+      this.#status.hidden = !relocation.refused.length;
     }
-    const { count } = relocation.refused;
-    if (!count) return;
-    const rest = `${plural(count, "object")} could not be ${past.toLowerCase()}.`;
-    throw new ApiError(409, relocation.count ? `${summary()} ${rest}` : rest);
-  }
-  const [only] = entries.length === 1 ? entries : [];
-  const preview = h("div");
-  const inputs = h(
-    "div.stack",
-    { oninput: showDestination },
-    verb !== "Rename" && placeInputs(bucket, prefix),
-    only && nameInput(baseName(only.key)),
-    preview,
-    checkbox("Replace objects that have the same name", {
-      name: "replaces",
-      hint: "They are lost, unless their bucket keeps versions.",
-    }),
-    replacements.element,
-  );
-  function showDestination() {
-    const values = formValues(inputs);
-    const { destination, planned } = plan(bucket, entries, values);
-    const targets = planned.map(({ to }) => ({ key: to }));
-    fill(preview, h("p.muted", "Destination"), entryList(destination, targets, "Destination"));
-    replacements.show(destination, values.replaces ? planned : []);
-  }
-  showDestination();
-  const isDone = await formDialog({
-    title: `${verb} ${only ? "this item" : plural(entries.length, "item")}`,
-    body: [entryList(bucket, entries, "Source"), inputs, await notes(bucket, isMove), status],
-    submit: verb,
-    action,
-    onFailure: showDestination,
-  });
-  if (hasSessionEnded) {
-    const rest = `The session has ended before the rest. Nothing is lost, but some objects may have both names. Choose ${verb} again to continue.`;
-    toast(`${summary()} ${rest}`, "warning", { isLasting: true });
-  } else if (isDone || relocation.count) {
-    toast(summary(), isDone ? "ok" : "warning");
   }
 }
 
@@ -161,25 +242,6 @@ async function notes(bucket, isMove) {
   return h("p.hint", sentences.filter(Boolean).join(" "));
 }
 
-// Returns the bucket `destination`, and as `planned` the entries, each with its new key or prefix `to`.
-function plan(bucket, entries, values) {
-  const prefix = parentOf(entries[0]);
-  const typed = values.prefix ?? prefix;
-  const directory = typed === prefix ? prefix : typed.replace(/^\/+/, "").replace(/[^/]$/, "$&/");
-  const planned = entries.map((entry) => {
-    const name = values.name ?? baseName(entry.key);
-    return { ...entry, to: directory + name + (entry.isDirectory ? "/" : "") };
-  });
-  return { destination: values.bucket?.trim() ?? bucket, planned };
-}
-
-// What was not edited may be as odd as S3 allows.
-function requireTypedWell(prefix, [{ key }], values) {
-  if (values.name?.includes("/")) throw new ApiError(400, "A name cannot contain a slash.");
-  if (values.name !== baseName(key)) requireNoDots(values.name ?? "");
-  if (values.prefix !== prefix) requireNoDots(values.prefix ?? "");
-}
-
 // A merge cannot be undone by another rename. The question is also asked if the caller may not know.
 async function confirmMerge(bucket, planned, signal) {
   const mayExist = ({ to }) =>
@@ -212,14 +274,10 @@ function progress({ count, partial }, past) {
   ];
 }
 
-function refusals({ count, first }, prefix) {
-  const line = ({ key, reason }) =>
-    h("li", keyText(key.slice(prefix.length)), h("span.muted", `: ${sentence(reason)}`));
-  const more = count - first.length;
-  return h(
-    "ul.entry-list",
-    { "aria-label": "Left out" },
-    first.map(line),
-    more > 0 && h("li.muted", `and ${more} more`),
-  );
+function refusals(refused, prefix) {
+  const line = ({ key, reason }) => [
+    keyText(key.slice(prefix.length)),
+    h("span.muted", `: ${sentence(reason)}`),
+  ];
+  return longList("Left out", refused, line);
 }

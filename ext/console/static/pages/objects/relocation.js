@@ -1,4 +1,4 @@
-// Copies or moves objects and whole directories.
+// Copies or moves the objects of a list.
 //
 // S3 cannot rename, so a move copies each object and then deletes it. The deletion is sent only
 // after the copy was confirmed, and is conditional on the object being the one that was copied.
@@ -7,49 +7,56 @@
 import { ApiError, isOutage } from "../../lib/api.js";
 import { s3 } from "../../lib/s3.js";
 import { copyObject, headObject } from "./copy.js";
-import { listObjects } from "./listing.js";
-import { keyLabel } from "./names.js";
+import { isDuplicate } from "./duplicates.js";
 import { nullVersionCheck } from "./null-version.js";
 import { CONNECTIONS } from "./transfer.js";
 
-const MOST_KEPT = 5; // refusals
+const CHANGED = "It has changed meanwhile.";
 
-/** The copy or move of some entries of a bucket. After a failure, `run` continues with the rest. */
+/** The copy or move of some objects of a bucket. After a failure, `run` continues with the rest. */
 export class Relocation {
-  /** The number of objects that are done, in all runs. */
-  count = 0;
-  /** How many objects the last run has left out, and the `key` and `reason` of the first ones. */
-  refused = { count: 0, first: [] };
-  /** The fraction that is done of each large object that is being copied, by its key. */
+  /** The `key` and the `reason` of each object that the last run has left out. */
+  refused = [];
+  /** The fraction that is done of each large object that is being copied or compared, by its key. */
   partial = new Map();
   /** Whether a copy has been made, or may have been. */
   hasCopied = false;
-  #done = new Set();
-  #copies = new Map(); // the ETags of the copies whose original has yet to be deleted
-  #unansweredCopies = new Map(); // the headers of their originals, which tell when they were sent
-  #unansweredDeletions = new Map(); // the originals
+  #done = new Set(); // the keys of the originals, as in the following sets
+  #copied = new Set(); // their deletion has been sent
+  #unanswered = new Set(); // their copy may have been made
 
   constructor(bucket, { isMove, onProgress }) {
     Object.assign(this, { bucket, isMove, onProgress });
   }
 
+  /** The number of objects that are done, in all runs. */
+  get count() {
+    return this.#done.size;
+  }
+
+  /** Returns those of the objects that are not done. */
+  remaining(objects) {
+    return objects.filter(({ key }) => !this.#done.has(key));
+  }
+
   /**
-   * Takes each entry to the key or prefix `to` in the bucket `destination`, until `signal` aborts.
-   * It goes on if single objects are refused, and throws if no others could succeed either. Within
-   * one bucket, the entries must have passed `requireDisjoint`.
+   * Takes each object, if it is still as it was listed, to its key `to` in the bucket `destination`,
+   * until `signal` aborts. It replaces only the objects whose keys and ETags are in the Map `replaced`.
+   * It goes on if single objects are refused, and throws if no others could succeed either.
+   *
+   * The keys must have passed `requireDistinct`, and within one bucket `requireDisjoint`.
    */
-  async run(entries, { destination, replaces, signal }) {
-    this.refused = { count: 0, first: [] };
-    await this.#settleDeletions(signal);
+  async run(objects, { destination, replaced, signal }) {
+    this.refused = [];
     const checkSource = await nullVersionCheck(this.bucket, signal);
     const checkTarget = await nullVersionCheck(destination, signal);
-    const options = { replaces, checkSource, checkTarget, signal };
-    const objects = objectsOf(this.bucket, entries, signal); // shared by the workers
+    const options = { replaced, checkSource, checkTarget, signal };
+    const remaining = this.remaining(objects).values(); // shared by the workers
     let failure = null;
     const work = async () => {
-      for await (const { key, to } of objects) {
+      for (const object of remaining) {
         if (failure) return;
-        await this.#take(key, { bucket: destination, key: to }, options);
+        await this.#take(object, { bucket: destination, key: object.to }, options);
       }
     };
     const start = () => work().catch((error) => (failure ??= error));
@@ -57,129 +64,80 @@ export class Relocation {
     if (failure) throw failure;
   }
 
-  // An original that is gone is no longer listed, and so would not be counted.
-  async #settleDeletions(signal) {
-    for (const [id, source] of this.#unansweredDeletions) {
-      if (await isGone(source, signal)) this.#finish(id);
-      this.#unansweredDeletions.delete(id);
-    }
-  }
-
-  #finish(id) {
-    this.#copies.delete(id);
-    this.#done.add(id);
-    this.count++;
-  }
-
-  async #take(key, target, options) {
-    const id = JSON.stringify([key, target]);
-    if (this.#done.has(id)) return;
+  async #take(object, target, options) {
+    const { key } = object;
     try {
-      await this.#relocate(id, { bucket: this.bucket, key }, target, options);
-      this.#finish(id);
+      await this.#relocate(object, target, options);
+      this.#done.add(key);
     } catch (error) {
       if (!concernsOneObject(error)) throw error;
-      if (this.refused.count++ < MOST_KEPT) this.refused.first.push({ key, reason: error.message });
+      this.refused.push({ key, reason: error.message });
     } finally {
       this.partial.delete(key);
     }
     this.onProgress();
   }
 
-  async #relocate(id, source, target, { replaces, checkSource, checkTarget, signal }) {
+  async #relocate({ key, etag, modified }, target, { replaced, checkSource, checkTarget, signal }) {
+    const source = { bucket: this.bucket, key };
+    if (this.#copied.has(key) && (await isGone(source, signal))) return;
     const headers = await headObject(source, signal);
+    // A date in the future is answered as the present.
+    const isNewer = Date.parse(headers["last-modified"]) > modified;
+    if (headers.etag !== etag || isNewer) throw new ApiError(412, CHANGED);
     if (this.isMove && headers["x-amz-storectl-locked"]) {
       throw new ApiError(
         409,
         "It is locked by a retention or a legal hold, which a copy would not have.",
       );
     }
-    if (this.isMove) await checkSource(source.key);
+    if (this.isMove) await checkSource(key);
     await checkTarget(target.key);
-    const etag = await this.#copy(id, { ...source, headers }, target, { replaces, signal });
+    await this.#copy({ ...source, headers }, target, replaced.get(target.key), signal);
+    this.hasCopied = true;
     if (!this.isMove) return;
-    this.#copies.set(id, etag);
+    this.#copied.add(key);
     try {
       await deleteOriginal(source, headers, signal);
     } catch (error) {
-      if (!isOutage(error)) throw error;
-      if (await isGone(source, signal).catch(() => false)) return;
-      this.#unansweredDeletions.set(id, source);
-      throw error;
+      const hasTakenEffect = isOutage(error) && (await isGone(source, signal).catch(() => false));
+      if (!hasTakenEffect) throw error;
     }
   }
 
-  // Resolves to the ETag of the copy.
-  async #copy(id, source, target, { replaces, signal }) {
-    // The copy of an earlier run is no name clash. It is made again, since it may be gone by now.
-    const unanswered = this.#unansweredCopies.get(id);
-    const found = unanswered && (await findCopy(unanswered, target, signal));
-    const own = found ?? this.#copies.get(id);
-    const condition = replaces ? {} : own ? { "If-Match": own } : { "If-None-Match": "*" };
+  // Resolves when the target is a copy of the source. That may be one from an earlier attempt.
+  async #copy(source, target, replacedEtag, signal) {
+    const condition = replacedEtag ? { "If-Match": replacedEtag } : { "If-None-Match": "*" };
     const onProgress = (fraction) => {
       this.partial.set(source.key, fraction);
       this.onProgress();
     };
+    const findCopy = () => isDuplicate(source, target, { signal, onProgress });
     try {
-      const etag = await copyObject(source, target, { condition, signal, onProgress });
-      this.hasCopied = true;
-      this.#unansweredCopies.delete(id);
-      return etag;
+      await copyObject(source, target, { condition, signal, onProgress });
     } catch (error) {
+      if (replacedEtag && error.code === "NoSuchKey")
+        return this.#copy(source, target, null, signal);
       if (isOutage(error)) {
         this.hasCopied = true;
-        const etag = await findCopy(source.headers, target, signal).catch(() => null);
-        if (etag) return etag;
-        this.#unansweredCopies.set(id, unanswered ?? source.headers);
+        this.#unanswered.add(source.key);
+        if (await findCopy().catch(() => false)) return;
       }
-      if (own && error.status === 403) throw notDeleted(error);
-      if (concernsOneObject(error)) this.#copies.delete(id);
       if (error.status !== 412) throw error;
-      const isChanged = (await headObject(source, signal)).etag !== source.headers.etag;
-      if (isChanged) throw new ApiError(412, "It has changed meanwhile.");
-      const doubt = unanswered ? ", perhaps by the copy whose answer was lost" : "";
-      throw new ApiError(412, `The new name is taken${doubt}.`);
+      const { etag } = await headObject(source, signal);
+      if (etag !== source.headers.etag) throw new ApiError(412, CHANGED);
+      const isCopy = await findCopy();
+      if (!isCopy) throw this.#describeClash(source.key, { isUnreadable: isCopy === null });
     }
   }
-}
 
-/** Throws if a destination is also a source, since an object could then replace an uncopied one. */
-export function requireDisjoint(entries) {
-  const covers = (isDirectory, outer, inner) =>
-    isDirectory ? inner.startsWith(outer) : inner === outer;
-  for (const { to, isDirectory } of entries) {
-    for (const source of entries) {
-      if (to === source.key) throw new ApiError(400, "Choose another name or another place.");
-      if (covers(source.isDirectory, source.key, to) || covers(isDirectory, to, source.key)) {
-        const [one, other] = [to, source.key].map(keyLabel);
-        throw new ApiError(400, `The destination ${one} overlaps the source ${other}.`);
-      }
+  #describeClash(key, { isUnreadable }) {
+    if (isUnreadable && this.#copied.has(key)) {
+      return notDeleted({ status: 403, message: "You may not read the copy to check it." });
     }
-  }
-}
-
-async function* objectsOf(bucket, entries, signal) {
-  yield* entries.filter(({ isDirectory }) => !isDirectory);
-  for (const { key: prefix, to } of entries.filter(({ isDirectory }) => isDirectory)) {
-    let cursor = null;
-    do {
-      const page = await listObjects({ bucket, prefix, cursor, signal });
-      yield* page.entries.map(({ key }) => ({ key, to: to + key.slice(prefix.length) }));
-      cursor = page.next;
-    } while (cursor);
-  }
-}
-
-// Resolves to the ETag of the target if it has the data of the original with these headers, and was
-// written after they were read. Otherwise it may be somebody else's, and the result is null.
-async function findCopy(original, target, signal) {
-  try {
-    const { headers } = await s3("HEAD", { ...target, signal });
-    const isRecent = Date.parse(headers["last-modified"]) >= Date.parse(original.date);
-    return isRecent && headers.etag === original.etag ? headers.etag : null;
-  } catch (error) {
-    if (concernsOneObject(error)) return null;
-    throw error;
+    const mayBeOwn = isUnreadable && this.#unanswered.has(key);
+    const doubt = mayBeOwn ? ", perhaps by the copy whose answer was lost" : "";
+    return new ApiError(412, `The new name is taken${doubt}.`);
   }
 }
 
@@ -204,7 +162,7 @@ async function deleteOriginal(source, { etag, "last-modified": modified }, signa
 }
 
 function notDeleted({ status, message }) {
-  const why = status === 412 ? "It has changed meanwhile." : message;
+  const why = status === 412 ? CHANGED : message;
   return new ApiError(status, `It was copied, but not deleted. ${why}`);
 }
 

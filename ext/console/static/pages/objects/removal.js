@@ -1,174 +1,119 @@
-// Deletes objects and whole directories, a page of keys at a time.
+// Deletes the objects, versions and incomplete uploads of a list.
+//
+// The id of a version or an upload names it for ever. A key, and the version "null", may have been
+// written again since they were listed, so their deletion is conditional.
 
 import { ApiError } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
-import { children, s3, textOf, xml } from "../../lib/s3.js";
-import { Shown } from "../../lib/shown.js";
-import { confirmDialog } from "../../ui/dialog.js";
-import { checkbox } from "../../ui/form.js";
+import { children, s3, textOf, withRequestId, xml } from "../../lib/s3.js";
+import { beginUnfinished, endUnfinished } from "../../lib/unfinished.js";
 import { meter } from "../../ui/layout.js";
-import { toast } from "../../ui/toast.js";
-import { readVersioningIfAllowed } from "../buckets/configuration.js";
-import { Census, isCurrent, isOld } from "./census.js";
-import { expand } from "./expansion.js";
-import { findObject } from "./listing.js";
-import { entryList, keyLabel } from "./names.js";
+import { isCurrent, isOld } from "./census.js";
+import { Inventory } from "./inventory.js";
+import { keyLabel } from "./names.js";
 import { nullVersionCheck } from "./null-version.js";
 import { CONNECTIONS } from "./transfer.js";
 
+const BATCH_ENTRIES = 1000; // the limit of DeleteObjects
+const MAX_BATCH_BYTES = 1024 ** 2; // of its keys, which must fit into a document of 2 MiB
 const NOT_IN_XML = /[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]/;
+const ALSO = "Also to be deleted";
 const CURRENT = { label: "To be deleted", noun: "object", selects: isCurrent };
-const OLD = { label: "Also to be deleted", noun: "old version", selects: isOld };
+const ALL_KINDS = [
+  CURRENT,
+  { label: ALSO, noun: "old version", selects: isOld },
+  { label: ALSO, noun: "delete marker", selects: ({ isDeleted }) => isDeleted, isMinor: true },
+  { label: ALSO, noun: "incomplete upload", selects: ({ uploadId }) => uploadId, isMinor: true },
+];
+const WAY_OUT =
+  "Delete the directories in it one by one, or let a lifecycle rule or an S3 client delete them.";
+const conjunction = new Intl.ListFormat("en-GB");
 
-/** Asks, and then deletes the entries of a listing. Resolves to true if all of them are gone. */
-export async function confirmRemoval(bucket, entries) {
-  const versioning = await readVersioningIfAllowed(bucket);
-  const read = () => Promise.all([readVersioningIfAllowed(bucket), findReplaced(bucket, entries)]);
-  const removal = new Removal(bucket);
-  const isOneObject = entries.length === 1 && !entries[0].isDirectory;
-  const consequence = h("p");
-  function describe(withVersions) {
-    fill(
-      consequence,
-      withVersions ? "Nothing of this can be restored." : describeConsequence(versioning),
-    );
-    if (isOneObject && !withVersions) removal.census.clear();
-    else removal.preview(entries, { withVersions });
-  }
-  describe(false);
-  const isDone = await confirmDialog({
-    title: entries.length > 1 ? `Delete ${plural(entries.length, "item")}?` : "Delete this item?",
-    body: [
-      entryList(bucket, entries),
-      removal.census.element,
-      consequence,
-      versioning &&
-        checkbox("Delete all versions, too", {
-          name: "withVersions",
-          hint: "This cannot be undone.",
-          onchange: ({ target }) => describe(target.checked),
-        }),
-      removal.element,
-    ],
-    submit: "Delete",
-    shown: new Shown("An object or the bucket's versioning has changed", [versioning, []], read),
-    action: ({ withVersions }, signal) => removal.run(entries, { withVersions, signal }),
-  });
-  removal.census.clear();
-  if (removal.count) toast(`Deleted ${removal.summary}.`, isDone ? "ok" : "warning");
-  return isDone;
-}
-
-function describeConsequence(versioning) {
-  if (versioning === null) {
-    return "This can be undone only if the bucket keeps versions, which your policies do not let you see.";
-  }
-  const consequences = {
-    Enabled: "The bucket keeps versions, so deleted objects can be restored.",
-    Suspended: "Versioning is suspended. What was written without versioning cannot be restored.",
-  };
-  return consequences[versioning] ?? "This cannot be undone.";
-}
-
-// Returns the keys that hold another object than their entry describes. One that is gone loses nothing.
-async function findReplaced(bucket, entries) {
-  const objects = entries.filter(({ isDirectory }) => !isDirectory);
-  const current = await Promise.all(objects.map(({ key }) => findObject(bucket, key)));
-  const differs = (now, index) =>
-    now && (now.etag !== objects[index].etag || now.modified !== objects[index].modified);
-  return current.filter(differs).map(({ key }) => key);
-}
-
-/** A deletion of many objects, with an `element` that shows its progress. */
+/** A deletion, with its `inventory`, and an `element` that shows its progress. */
 export class Removal {
   element = h("div.stack", { hidden: true });
-  count = 0;
-  #noun = "object";
-  #refused = [0, null]; // how many keys were refused, and why the first one was
-  #check = null; // a result of `nullVersionCheck`, unless versions are deleted on purpose
+  #deleted = new Set(); // the entries, in all runs
+  #refused = { count: 0, first: null }; // in the last run
+  #withVersions = false;
 
-  constructor(bucket) {
+  /** `onChange` is that of the inventory. */
+  constructor(bucket, onChange) {
     this.bucket = bucket;
-    this.census = new Census(bucket);
+    this.inventory = new Inventory({ wayOut: WAY_OUT, onChange });
   }
 
-  /** Shows in the `census` what `run` would delete. */
-  preview(entries, { withVersions }) {
-    this.census.count(entries, withVersions ? [CURRENT, OLD] : [CURRENT], { withVersions });
+  /** Makes the list of what `run` deletes, from the pages that `list(signal)` yields. */
+  prepare(list, { withVersions }) {
+    this.#withVersions = withVersions;
+    this.inventory.take(list, withVersions ? ALL_KINDS : [CURRENT]);
   }
 
-  /** What has been deleted so far, such as "12 objects". */
+  /** What has been deleted so far, such as "12 objects and 1 old version", or "nothing". */
   get summary() {
-    return plural(this.count, this.#noun);
+    const deleted = [...this.#deleted];
+    const amounts = ALL_KINDS.map(({ noun, selects }) => [deleted.filter(selects).length, noun]);
+    const named = amounts.filter(([count]) => count).map((amount) => plural(...amount));
+    return conjunction.format(named) || "nothing";
+  }
+
+  /** Whether anything has been deleted. */
+  get hasDeleted() {
+    return this.#deleted.size > 0;
   }
 
   /**
-   * Deletes the entries, until `signal` aborts. It goes on if single keys are refused, and then fails
-   * at the end.
+   * Deletes what is left of the list, until `signal` aborts. It goes on if single entries are refused,
+   * and then fails at the end.
    */
-  async run(entries, { withVersions, signal }) {
-    [this.#noun, this.#refused] = [withVersions ? "version" : "object", [0, null]];
-    const needsListing = (entry) => entry.isDirectory || withVersions;
-    this.census.clear();
+  async run(signal) {
+    const left = this.inventory.entries.filter((entry) => !this.#deleted.has(entry));
+    const withVersions = this.#withVersions;
+    // Conditions apply to the current version, which "null" becomes when the others are gone.
+    const { named = [], nulls = [] } = Object.groupBy(left, ({ versionId }) =>
+      versionId === "null" ? "nulls" : "named",
+    );
+    this.#refused = { count: 0, first: null };
     this.element.hidden = false;
+    beginUnfinished(`A deletion in ${this.bucket} has stopped halfway. Delete the rest again.`);
     try {
-      this.#check = withVersions ? null : await nullVersionCheck(this.bucket, signal);
-      const plain = entries.filter((entry) => !needsListing(entry) && !entry.isDeleted);
-      await this.#delete(plain, signal);
-      for (const entry of entries.filter(needsListing)) {
-        for await (const page of expand(this.bucket, entry, { withVersions, signal })) {
-          await this.#delete(page, signal);
-        }
+      const check = withVersions ? null : await nullVersionCheck(this.bucket, signal);
+      for (const batch of [...batches(named), ...batches(nulls)]) {
+        const progress = h("p.muted", `Deleted ${this.summary} so far.`);
+        fill(this.element, meter(null, { label: "Deleting" }), progress);
+        await this.#delete(check ? await this.#passing(batch, check) : batch, signal);
       }
     } finally {
+      endUnfinished();
       this.element.hidden = true;
     }
-    const [count, reason] = this.#refused;
-    if (count)
-      throw new ApiError(409, `${plural(count, this.#noun)} could not be deleted. ${reason}`);
+    const { count, first } = this.#refused;
+    const refused = plural(count, withVersions ? "version" : "object");
+    if (count) throw new ApiError(409, `${refused} could not be deleted. ${first}`);
   }
 
-  async #delete(chosen, signal) {
-    const { bucket } = this;
-    fill(
-      this.element,
-      meter(null, { label: "Deleting" }),
-      h("p.muted", `Deleted ${this.summary} so far.`),
+  async #delete(entries, signal) {
+    const { single = [], batch = [] } = Object.groupBy(entries, (entry) =>
+      fitsBatch(entry) ? "batch" : "single",
     );
-    const entries = this.#check ? await this.#passing(chosen) : chosen;
-    for (const { key, versionId } of entries.filter(({ key }) => NOT_IN_XML.test(key))) {
-      try {
-        await s3("DELETE", { bucket, key, query: { versionId }, signal });
-        this.count++;
-      } catch (error) {
-        if (error.status !== 403) throw error;
-        this.#refuse(key, error.message);
-      }
-    }
-    const batch = entries.filter(({ key }) => !NOT_IN_XML.test(key));
+    for (const entry of single) this.#note(entry, await deleteSingle(this.bucket, entry, signal));
     if (!batch.length) return;
-    const object = ({ key, versionId }) =>
-      xml("Object", xml("Key", key), xml("VersionId", versionId));
-    const body = xml("Delete", xml("Quiet", true), batch.map(object));
-    const response = await s3("POST", { bucket, query: { delete: "" }, body, signal });
-    const errors = children(response.xml, "Error");
-    for (const error of errors) this.#refuse(textOf(error, "Key"), textOf(error, "Message"));
-    this.count += batch.length - errors.length;
+    const errors = await deleteBatch(this.bucket, batch, signal);
+    for (const entry of batch) this.#note(entry, errors.get(idOf(entry)));
   }
 
-  // Returns the entries that pass the check, and notes the others as refused.
-  async #passing(entries) {
+  // Returns the entries that pass a `nullVersionCheck`, and notes the others as refused.
+  async #passing(entries, check) {
     const passed = [];
     const remaining = entries.values(); // shared by the workers
     const work = async () => {
       for (const entry of remaining) {
         try {
-          await this.#check(entry.key);
+          await check(entry.key);
           passed.push(entry);
         } catch (error) {
           if (error.status !== 409) throw error;
-          this.#refuse(entry.key, error.message);
+          this.#note(entry, error);
         }
       }
     };
@@ -176,8 +121,88 @@ export class Removal {
     return passed;
   }
 
-  #refuse(key, message) {
-    const [count, reason] = this.#refused;
-    this.#refused = [count + 1, reason ?? `${keyLabel(key)}: ${message}`];
+  #note(entry, error) {
+    if (!error || ["NoSuchKey", "NoSuchUpload"].includes(error.code)) {
+      this.#deleted.add(entry);
+    } else {
+      this.#refused.count++;
+      this.#refused.first ??= `${keyLabel(entry.key)}: ${explain(entry, error)}`;
+    }
   }
+}
+
+function* batches(entries) {
+  let [batch, bytes] = [[], 0];
+  for (const entry of entries) {
+    batch.push(entry);
+    bytes += new Blob([`${xml("Key", entry.key)}`]).size;
+    if (batch.length < BATCH_ENTRIES && bytes < MAX_BATCH_BYTES) continue;
+    yield batch;
+    [batch, bytes] = [[], 0];
+  }
+  if (batch.length) yield batch;
+}
+
+function isReplaceable({ versionId = "null", uploadId }) {
+  return versionId === "null" && !uploadId;
+}
+
+// DeleteObjects has no condition that a delete marker meets.
+function fitsBatch(entry) {
+  const isNullMarker = entry.isDeleted && isReplaceable(entry);
+  return !entry.uploadId && !isNullMarker && !NOT_IN_XML.test(entry.key);
+}
+
+// Resolves to the error, if the entry is refused.
+async function deleteSingle(bucket, entry, signal) {
+  const { key, versionId, uploadId } = entry;
+  const headers = conditionalHeaders(entry);
+  try {
+    await s3("DELETE", { bucket, key, query: { versionId, uploadId }, headers, signal });
+  } catch (error) {
+    if (![403, 404, 412].includes(error.status) || error.code === "NoSuchBucket") throw error;
+    return error;
+  }
+}
+
+function conditionalHeaders(entry) {
+  if (!isReplaceable(entry)) return {};
+  if (entry.isDeleted) return { "If-None-Match": "*" };
+  return { "If-Match": entry.etag, "x-amz-if-match-last-modified-time": httpDate(entry) };
+}
+
+// Resolves to the errors, by the `idOf` their entries.
+async function deleteBatch(bucket, entries, signal) {
+  const object = (entry) =>
+    xml(
+      "Object",
+      xml("Key", entry.key),
+      xml("VersionId", entry.versionId),
+      isReplaceable(entry) && [xml("ETag", entry.etag), xml("LastModifiedTime", httpDate(entry))],
+    );
+  const body = xml("Delete", xml("Quiet", true), entries.map(object));
+  const response = await s3("POST", { bucket, query: { delete: "" }, body, signal });
+  const errors = new Map();
+  for (const node of children(response.xml, "Error")) {
+    const [key, versionId, code, text] = ["Key", "VersionId", "Code", "Message"].map((name) =>
+      textOf(node, name),
+    );
+    const requestId = code === "AccessDenied" && response.headers["x-amz-request-id"];
+    errors.set(idOf({ key, versionId }), { code, message: withRequestId(text, requestId) });
+  }
+  return errors;
+}
+
+function idOf({ key, versionId }) {
+  return `${versionId ?? ""} ${key}`;
+}
+
+function httpDate({ modified }) {
+  return new Date(modified).toUTCString();
+}
+
+function explain(entry, { code, message }) {
+  if (code === "PreconditionFailed") return "It has changed meanwhile, and is kept.";
+  if (code !== "AccessDenied" || !isReplaceable(entry)) return message;
+  return `${message} To delete only what it has shown, the console also needs the permission to read it.`;
 }

@@ -22,6 +22,9 @@ export async function findBelow({ bucket, prefix, text, withDeleted, ...options 
   }
 }
 
-function toEntry({ key, size, etag, modified_ms: modified }) {
+// As in a listing, times have whole seconds, and an empty object such as "a/" is only a directory.
+function toEntry({ key, size, etag, modified_ms: modifiedMs }) {
+  if (key.endsWith("/") && !size) return { key, isDirectory: true };
+  const modified = Math.floor(modifiedMs / 1000) * 1000;
   return { key, size, etag: etag && `"${etag}"`, modified, isDeleted: size === null };
 }
