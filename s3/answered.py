@@ -11,6 +11,7 @@ from urllib.parse import quote
 import msgspec
 import trio
 
+from cluster.base.deletion_effects import DeletionEffect
 from cluster.base.meters import GaugeMeter
 from cluster.base.request_waits import RequestWaits, begin_waits
 from cluster.objects.model import Bucket
@@ -93,6 +94,7 @@ class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     named_version_id: str | None = None  # the version that a DELETE has asked for
     copy_source: str | None = None  # the header x-amz-copy-source
     deleted: Sequence[tuple[str, str | None]] = ()  # the keys and version ids of a DeleteObjects
+    deletion_effects: Sequence[DeletionEffect] = ()  # of each of those, or of a DeleteObject
     read: ReadVersion | None = None  # set if a read of an object's data or attributes has succeeded
     host: str | None = None
     scheme: str = "http"
@@ -119,6 +121,7 @@ class RequestTrace:
     _response_headers: Sequence[tuple[bytes, bytes]] = ()
     _length: int | None = None  # of the response
     _deleted: Sequence[tuple[str, str | None]] = ()
+    _deletion_effects: Sequence[DeletionEffect] = ()
     _read: ReadVersion | None = None
 
     def __init__(
@@ -155,6 +158,7 @@ class RequestTrace:
         self._response_headers = response.headers
         self._length = response.length
         self._deleted = response.deleted
+        self._deletion_effects = response.deletion_effects
         self._read = response.read
         self.denial = self.denial or response.denial
         response.on_end = self._publish
@@ -201,6 +205,7 @@ class RequestTrace:
                 named_version_id=route.query.get("versionId") if head.method == "DELETE" else None,
                 copy_source=self.headers.get(b"x-amz-copy-source"),
                 deleted=self._deleted,
+                deletion_effects=self._deletion_effects,
                 read=self._read,
                 host=head.headers.get(b"host"),
                 scheme=head.scheme,

@@ -11,6 +11,12 @@ from cluster.admin.api.feed import (
 )
 from cluster.admin.api.history import HistoryRecord
 
+_EFFECTS = {
+    "deleted": "",
+    "marker-removed": "a delete marker was removed",
+    "not-found": "there was nothing to delete",
+}
+
 
 def format_record(record: FeedRecord | HistoryRecord, *, with_date: bool = False) -> str:
     """Returns one line for people, in which a client's text is escaped."""
@@ -40,6 +46,7 @@ def _list_words(record: FeedRecord | HistoryRecord) -> list[str | None]:
             return [
                 f"{record.operation} {record.bucket}/{record.key}",
                 record.version_id and f"version {record.version_id}",
+                _EFFECTS[record.effect],
                 record.remote and _name_caller(record),
                 record.access_key and f"with the key {record.access_key}",
             ]
@@ -51,14 +58,21 @@ def _list_words(record: FeedRecord | HistoryRecord) -> list[str | None]:
             ]
         case LostRecord(records=None):
             return [
-                "a process crashed before this time, and may not have recorded its last requests"
+                "a process crashed before this time, and may not have recorded its last requests",
+                _describe_gap(record),
             ]
         case LostRecord():
-            return [f"{record.records:,} records were lost before this time"]
+            return [f"{record.records:,} records were lost before this time", _describe_gap(record)]
         case _:
             fields = record.fields.items()
             pairs = (f"{name}={value}" for name, value in fields if value is not None)
             return [f"{record.level} {record.event}", *pairs]
+
+
+def _describe_gap(record: LostRecord) -> str:
+    if record.since is None:
+        return ""
+    return f"the gap begins at {record.since:%Y-%m-%d %H:%M:%S} or later"
 
 
 def _name_caller(record: RequestRecord | DeletionRecord) -> str:

@@ -22,6 +22,8 @@ from cluster.admin.api.feed import (
     LogRecord,
     RequestRecord,
 )
+from cluster.base.folding import fold
+from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.node.queries import ProcessQuery
 
 WATCH_MS = 15_000  # how long after a poll the frequent kinds of records are still kept
@@ -160,13 +162,13 @@ def is_match(record: FeedRecord | DeletionRecord, wanted: GetFeed) -> bool:
     facts = _describe(record)
     operation = wanted.operation.lower().removeprefix("admin:")
     return (
-        (not wanted.bucket or wanted.bucket == facts.bucket)
-        and facts.key.startswith(wanted.prefix)
+        (not wanted.bucket or fold(wanted.bucket) == facts.bucket)
+        and fold(facts.key).startswith(fold(wanted.prefix))
         and (not wanted.operation or operation == facts.operation.lower())
-        and (not wanted.caller or wanted.caller in facts.callers)
+        and (not wanted.caller or fold(wanted.caller) in map(fold, filter(None, facts.callers)))
         and (not wanted.errors or facts.is_error)
         and facts.seconds >= wanted.min_seconds
-        and (not wanted.text or wanted.text.lower() in _text_of(record).lower())
+        and (not wanted.text or fold(wanted.text) in fold(_text_of(record)))
     )
 
 
@@ -220,7 +222,10 @@ def _describe(record: FeedRecord | DeletionRecord) -> _Facts:
 
 
 def _list_callers(record: RequestRecord | DeletionRecord) -> tuple[str | None, ...]:
-    return record.user, record.account, record.access_key, record.remote
+    """The name "root" means the root key, and not the users of its account, which are usually all users."""
+    is_user_of_root = record.user is not None and record.account == DEFAULT_ACCOUNT
+    account = None if is_user_of_root else record.account
+    return record.user, account, record.access_key, record.remote
 
 
 class _Subject(msgspec.Struct):
@@ -241,4 +246,6 @@ def _text_of(record: FeedRecord | DeletionRecord) -> str:
     values = msgspec.structs.astuple(record)
     if isinstance(record, LogRecord):
         values = record.node_name, record.event, *record.fields.values()
+    elif not isinstance(record, AdminRecord) and record.key:
+        values = *values, f"{record.bucket}/{record.key}"
     return "\n".join(str(value) for value in values if value not in (None, ()))

@@ -7,7 +7,8 @@ of another. It is written like the audit log, and only when there is a record.
 import errno
 import os
 from collections.abc import Callable, Mapping
-from datetime import datetime
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import msgspec
@@ -28,6 +29,7 @@ _TOTAL_BYTES = 64 << 20
 _VOLUME_SHARE = 0.01  # the most that the history takes of its volume
 _LEAST_FREE_BYTES = 16 << 20  # below this, the volume is left to the drive that may share it
 _BUFFER_BYTES = 4 << 20
+_UNWRITTEN = timedelta(minutes=1)  # how long a record may wait in a queue and in the page cache
 
 
 class HistoryState(msgspec.Struct, frozen=True):
@@ -109,13 +111,17 @@ class History:
             if self.directory is None:
                 return
             target = HistoryFile(self.directory, part, _TOTAL_BYTES)
-            queue = AuditQueue(target, self._emit, self._loss_line, capacity=_BUFFER_BYTES)
+            queue = AuditQueue(
+                target, self._emit, self._now, self._loss_line, capacity=_BUFFER_BYTES
+            )
             self._queues[part] = queue
         queue.put(encode_line(record))
 
-    def note_crash(self) -> None:
-        """Records in each part that a process has ended before it could write all its records."""
-        record = LostRecord(time=self._now(), node_name=self._node_name, records=None)
+    def note_crash(self, last_alive: datetime) -> None:
+        """Records in each part that a process has ended after `last_alive`, and before it could write all records."""
+        now = self._now()
+        since = min(last_alive, now) - _UNWRITTEN
+        record = LostRecord(time=now, node_name=self._node_name, records=None, since=since)
         for part in HISTORY_PARTS:
             self.put(part, record)
 
@@ -138,12 +144,14 @@ class History:
             queue.stop()
         return list(self._queues.values())
 
-    def _loss_line(self, records: int) -> bytes:
-        return loss_line(self._now(), self._node_name, records)
+    def _loss_line(self, records: int, since: datetime) -> bytes:
+        return loss_line(self._now(), self._node_name, records, since)
 
 
-def begin_history(directory: Path, now: datetime) -> bool:
-    """Notes that the node runs, and when its history began. Returns whether its last run has crashed.
+def begin_history(directory: Path, now: datetime) -> datetime | None:
+    """Notes that the node runs, and when its history began.
+
+    If its last run has crashed, this returns the last time at which that is known to have run.
 
     Blocking. Raises OSError.
     """
@@ -152,9 +160,18 @@ def begin_history(directory: Path, now: datetime) -> bool:
         directory.mkdir(0o700, exist_ok=True)
         path.touch(0o600)
         path.write_bytes(msgspec.json.encode(now))
-    has_crashed = exists(directory / _RUNNING_FILE)
+    last_alive = _find_last_write(directory) if exists(directory / _RUNNING_FILE) else None
     (directory / _RUNNING_FILE).touch(0o600)
-    return has_crashed
+    return last_alive
+
+
+def _find_last_write(directory: Path) -> datetime:
+    seconds = (directory / _RUNNING_FILE).stat().st_mtime
+    for part in HISTORY_PARTS:
+        current, *_ = list_files(directory, part)
+        with suppress(FileNotFoundError):
+            seconds = max(seconds, current.stat().st_mtime)
+    return datetime.fromtimestamp(seconds, UTC)
 
 
 def end_history(directory: Path) -> None:

@@ -1,7 +1,5 @@
 """Handles the admin operation that searches the history of all nodes."""
 
-from itertools import groupby
-
 import trio
 
 from cluster.admin.api.history import HISTORY_PARTS, GetHistory, HistoryPage, HistoryReach
@@ -43,7 +41,7 @@ async def _search_here(node: Node, request: GetHistory) -> HistoryPage:
             problems.append(f"{name} cannot read its history: {error}")
         reach.append(HistoryReach(node_name=name, part=part, since=since))
     return HistoryPage(
-        records=[record for record, _ in groupby(search.found.records)],  # each part notes a crash
+        records=list(dict.fromkeys(search.found.records)),  # some are in several parts
         next_until=search.found.cut,
         reach=reach,
         unreachable=[],

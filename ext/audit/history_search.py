@@ -18,6 +18,7 @@ import trio
 
 from cluster.admin.api.feed import GetFeed, LostRecord
 from cluster.admin.api.history import GetHistory, HistoryPart, HistoryRecord
+from cluster.base.folding import fold
 from cluster.base.printable_json import printable_json
 from ext.audit.feed import is_match
 from ext.audit.history import BEGUN_FILE, list_files
@@ -49,15 +50,23 @@ def merge_found(parts: Iterable[FoundHistory]) -> FoundHistory:
         records += part.records
         if part.cut is not None:
             cuts.append(part.cut)
-    records.sort(key=lambda record: record.time)
+    records.sort(key=_position_of)
     size = 0
     for count, record in enumerate(reversed(records)):
         size += len(msgspec.json.encode(record))
         if count == PAGE_RECORDS or size > _PAGE_BYTES:
-            cuts.append(record.time)
+            cuts.append(_position_of(record))
             break
     cut = max(cuts, default=None)
-    return FoundHistory([record for record in records if cut is None or record.time > cut], cut)
+    newest = [record for record in records if cut is None or _position_of(record) > cut]
+    return FoundHistory(newest, cut)
+
+
+def _position_of(record: HistoryRecord) -> datetime:
+    """Returns the time by which a record is ordered. That of a gap is its beginning, so one page has it."""
+    if isinstance(record, LostRecord):
+        return record.since or record.time
+    return record.time
 
 
 class HistorySearch:
@@ -88,12 +97,15 @@ class HistorySearch:
             self.found = merge_found([self.found, FoundHistory(matches)])
 
     def _may_match(self, lines: bytes) -> bool:
-        if not self._needles or LOSS_MARK in lines:
+        # Letters beyond ASCII have several forms, and some of them fold to ASCII.
+        if not self._needles or LOSS_MARK in lines or not lines.isascii():
             return True
         lowered = lines.lower()
         return all(needle in lowered for needle in self._needles)
 
     def _has_wanted_time(self, block: bytes) -> bool:
+        if LOSS_MARK in block:  # its gap may have begun long before its time
+            return True
         first = max(filter(None, (self._request.since, self.found.cut)), default=None)
         last = self._request.until
         low = b"" if first is None else _format_second(first)
@@ -103,7 +115,9 @@ class HistorySearch:
     def _is_wanted(self, record: HistoryRecord) -> bool:
         """A note of lost records matches any filter, because they might have matched it."""
         request = self._request
-        if not (request.since or record.time) <= record.time <= (request.until or record.time):
+        if request.since is not None and record.time < request.since:
+            return False
+        if request.until is not None and _position_of(record) > request.until:
             return False
         return isinstance(record, LostRecord) or is_match(record, self._filters)
 
@@ -131,11 +145,10 @@ async def scan_history(
 
 
 def _list_needles(request: GetHistory) -> list[bytes]:
-    """Returns bytes that every matching line contains once its ASCII letters are in lower case."""
+    """Returns bytes that every matching line of ASCII contains once it is in lower case."""
     texts = [request.bucket, request.prefix, request.operation, request.caller]
-    if request.text.isascii():
-        texts.append(request.text)
-    return [printable_json(text)[1:-1].encode().lower() for text in texts if text]
+    texts += request.text.split("/", 1)  # a line has its bucket and its key in two fields
+    return [printable_json(fold(text))[1:-1].encode().lower() for text in texts if text]
 
 
 def _open_all(stack: ExitStack, paths: list[Path]) -> tuple[list[BufferedReader], bool]:

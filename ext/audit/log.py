@@ -56,14 +56,16 @@ class CheckAuditLog(ProcessQuery[list[str]], frozen=True):
 class AuditQueue:
     """The buffer of one target, and the thread that empties it.
 
-    `emit` must be thread-safe. `target` may be replaced at any time, and then gets the records that are still waiting.
+    `emit` and `now` must be thread-safe. `target` may be replaced at any time, and then gets the records that are still
+    waiting. `loss_line` gets a number of lost records, and the time at which the first of them was dropped.
     """
 
     def __init__(
         self,
         target: AuditTarget,
         emit: Emit,
-        loss_line: Callable[[int], bytes],
+        now: Callable[[], datetime],
+        loss_line: Callable[[int, datetime], bytes],
         *,
         capacity: int = _BUFFER_BYTES,
     ) -> None:
@@ -71,6 +73,7 @@ class AuditQueue:
         self.problem = ""  # why the last attempt has failed
         self.lost = 0  # records, since the start
         self._emit = emit
+        self._now = now
         self._loss_line = loss_line
         self._capacity = capacity
         self._lock = threading.Lock()
@@ -79,6 +82,9 @@ class AuditQueue:
         # How many of the lost records have been reported to the node's log, and to the target.
         self._lost_in_log = 0
         self._lost_in_target = 0
+        self._gap_began = (
+            now()  # the time of the first loss that the target does not know of
+        )
         self._has_work = threading.Event()
         self._is_closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name="audit", daemon=True)
@@ -148,7 +154,7 @@ class AuditQueue:
                         self._has_work.set()
                     return
             unreported = lost - self._lost_in_target
-            note = self._loss_line(unreported) if unreported > 0 else b""
+            note = self._loss_line(unreported, self._gap_began) if unreported > 0 else b""
             try:
                 target.write(b"".join(batch) + note)
             except BatchRefusedError as error:
@@ -180,6 +186,8 @@ class AuditQueue:
         self._log_losses()
 
     def _count_lost(self, records: int) -> None:
+        if self.lost == self._lost_in_target:
+            self._gap_began = self._now()
         self.lost += records
         AUDIT_RECORDS.add(records, (self.target.name, "lost"))
 
@@ -207,7 +215,9 @@ class AuditLog:
         former = self._queues
         self._queues = {}
         for target in configured_targets(config):
-            queue = former.pop(target.name, None) or AuditQueue(target, self._emit, self._loss_line)
+            queue = former.pop(target.name, None) or AuditQueue(
+                target, self._emit, self._now, self._loss_line
+            )
             queue.target = target
             self._queues[target.name] = queue
         for queue in former.values():
@@ -240,8 +250,8 @@ class AuditLog:
             queue.stop()
         return list(self._queues.values())
 
-    def _loss_line(self, records: int) -> bytes:
-        return loss_line(self._now(), self._node_name, records)
+    def _loss_line(self, records: int, since: datetime) -> bytes:
+        return loss_line(self._now(), self._node_name, records, since)
 
 
 def encode_line(record: object) -> bytes:
@@ -249,9 +259,9 @@ def encode_line(record: object) -> bytes:
     return printable_json(record).encode() + b"\n"
 
 
-def loss_line(time: datetime, node_name: str, records: int) -> bytes:
-    """Returns the line that tells a target how many records it has missed."""
-    return encode_line(LostRecord(time=time, node_name=node_name, records=records))
+def loss_line(now: datetime, node_name: str, records: int, since: datetime) -> bytes:
+    """Returns the line that tells a target how many records it has missed, and since when."""
+    return encode_line(LostRecord(time=now, node_name=node_name, records=records, since=since))
 
 
 def _first_batch(lines: list[bytes]) -> list[bytes]:

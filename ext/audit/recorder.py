@@ -78,13 +78,14 @@ class Recorder:
     async def begin_history(self, state: Path) -> None:
         """Notes how far back the history reaches, and whether the last run has crashed. A node calls it once."""
         with suppress(OSError):
-            if await trio.to_thread.run_sync(begin_history, state / HISTORY, self._now()):
-                self.note_crash()
+            last_alive = await trio.to_thread.run_sync(begin_history, state / HISTORY, self._now())
+            if last_alive is not None:
+                self._history.note_crash(last_alive)
             self._begun_history = state / HISTORY
 
     def note_crash(self) -> None:
         """Records that the history may lack what a process has done just before it died."""
-        self._history.note_crash()
+        self._history.note_crash(self._now())
 
     async def take_from_gateways(self, core: Core) -> None:
         """Moves the failed and slow requests of the gateways to this process, so that they outlive the gateways."""
@@ -135,20 +136,25 @@ class Recorder:
                 self.recent.add(ring, record, now_ms)
             if changes_bucket:
                 self._history.put("buckets", record)
+                if event.operation == "DeleteBucket":
+                    self._history.put("deletions", record)
             if is_counted:
                 self.activity.add(record, now_ms)
         if event.deleted:
             for deletion in describe_deletions(event, self._now(), self._node_name):
                 self._audit.put(deletion)
                 self._history.put("deletions", deletion)
-        elif event.operation == "DeleteObject" and event.status < 300 and event.key:
+        elif event.deletion_effects and event.key:
+            (effect,) = event.deletion_effects
             deletion = describe_deletion(
-                event, event.key, event.named_version_id, self._now(), self._node_name
+                event, event.key, event.named_version_id, effect, self._now(), self._node_name
             )
             self._history.put("deletions", deletion)
 
     def _on_deletion(self, event: KeyDeleted) -> None:
-        record = describe_deletion(event, event.key, event.version_id, self._now(), self._node_name)
+        record = describe_deletion(
+            event, event.key, event.version_id, "deleted", self._now(), self._node_name
+        )
         self._audit.put(record)
         self._history.put("deletions", record)
 

@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 
 from cluster.admin.api.feed import AdminRecord, DeletionRecord, RequestRecord, RequestWait
 from cluster.admin.service import AdminCall
+from cluster.base.deletion_effects import DeletionEffect
 from cluster.base.ids import DriveId
 from cluster.base.request_waits import RequestWaits
 from s3.answered import Answered
@@ -67,7 +68,12 @@ def _describe_waits(
 
 
 def describe_deletion(
-    event: Answered | KeyDeleted, key: str, version_id: str | None, time: datetime, node_name: str
+    event: Answered | KeyDeleted,
+    key: str,
+    version_id: str | None,
+    effect: DeletionEffect,
+    time: datetime,
+    node_name: str,
 ) -> DeletionRecord:
     """Returns the record of one key that an event has deleted."""
     return DeletionRecord(
@@ -82,15 +88,18 @@ def describe_deletion(
         bucket=event.bucket or "",
         key=key,
         version_id=version_id,
+        effect=effect,
     )
 
 
 def describe_deletions(event: Answered, time: datetime, node_name: str) -> list[DeletionRecord]:
     """Returns the records of a DeleteObjects. They are a microsecond apart, so that a page can end between any two."""
-    return [
-        describe_deletion(event, key, version_id, time + timedelta(microseconds=number), node_name)
-        for number, (key, version_id) in enumerate(event.deleted)
-    ]
+    records = []
+    for number, (key, version_id) in enumerate(event.deleted):
+        effect = event.deletion_effects[number]
+        own_time = time + timedelta(microseconds=number)
+        records.append(describe_deletion(event, key, version_id, effect, own_time, node_name))
+    return records
 
 
 def describe_admin_call(event: AdminCall, time: datetime, node_name: str) -> AdminRecord:

@@ -10,7 +10,7 @@ from cluster.base.fair_budget import MAX_WAIT_SECONDS, holding
 from cluster.objects.model import Bucket, Precondition, Version, version_text
 from s3.authorization.arguments import deletion_needs
 from s3.errors import S3Error
-from s3.ops.object_lock import remove
+from s3.ops.removal import Removal, remove_with_effect
 from s3.protocol.documents import parse_boolean, parse_document
 from s3.protocol.error_mapping import Subject, translate
 from s3.protocol.messages import Response
@@ -139,13 +139,14 @@ async def delete_objects(context: Context, request: S3Request, parsed: DeleteObj
         if isinstance(outcome, S3Error):
             xml += f"<Error>{names}{element('Code', outcome.code)}{element('Message', outcome.message)}</Error>"
         elif not parsed.quiet:
-            xml += f"<Deleted>{names}{_marker(outcome)}</Deleted>"
+            xml += f"<Deleted>{names}{_marker(outcome.version)}</Deleted>"
     response = xml_response("DeleteResult", xml)
     response.deleted = [
         (key, entry.version_id)
         for key, entry, outcome in zip(keys, entries, outcomes, strict=True)
         if not isinstance(outcome, S3Error)
     ]
+    response.deletion_effects = [one.effect for one in outcomes if isinstance(one, Removal)]
     denied = [error for error in outcomes if isinstance(error, S3Error) and error.status == 403]
     if denied:
         first = denied[0].reason or denied[0].message
@@ -155,9 +156,9 @@ async def delete_objects(context: Context, request: S3Request, parsed: DeleteObj
 
 async def _delete_all(
     context: Context, request: S3Request, deletions: Sequence[_Deletion | S3Error]
-) -> list[S3Error | Version | None]:
+) -> list[S3Error | Removal]:
     """Returns the error or the result of each deletion, in their order. Raises OverloadedError or NotFoundError."""
-    outcomes: list[S3Error | Version | None] = [None] * len(deletions)
+    outcomes: dict[int, S3Error | Removal] = {}
     allowed = []
     for index, deletion in enumerate(deletions):
         if isinstance(deletion, S3Error):
@@ -165,7 +166,7 @@ async def _delete_all(
         else:
             allowed.append((index, deletion))
     if not allowed:
-        return outcomes
+        return list(outcomes.values())
     bucket = await find_bucket(request)
     waiting = iter(allowed)
 
@@ -180,7 +181,7 @@ async def _delete_all(
     ):
         for _ in range(workers):
             nursery.start_soon(work)
-    return outcomes
+    return [outcomes[index] for index in range(len(deletions))]
 
 
 def _marker(deleted: Version | None) -> str:
@@ -193,11 +194,13 @@ def _marker(deleted: Version | None) -> str:
 
 async def _delete_one(
     context: Context, request: S3Request, bucket: Bucket, deletion: _Deletion
-) -> S3Error | Version | None:
+) -> S3Error | Removal:
     key = deletion.key
     target = deletion.target
     try:
-        return await remove(context, request, bucket, key, deletion.expect, target.version_id)
+        return await remove_with_effect(
+            context, request, bucket, key, deletion.expect, target.version_id
+        )
     except S3Error as error:
         return error
     except ClusterError as error:

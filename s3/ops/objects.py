@@ -51,7 +51,7 @@ from s3.ops.new_objects import (
     parse_new_object,
     with_default_retention,
 )
-from s3.ops.object_lock import remove
+from s3.ops.removal import remove_with_effect
 from s3.protocol.messages import ReadVersion, Response, http_date, is_replayable
 from s3.protocol.preconditions import (
     applicable_range,
@@ -400,7 +400,9 @@ async def delete_object(context: Context, request: S3Request, parsed: DeleteObje
     version_id = request.target.version_id
     bucket = await find_bucket(request)
     if parsed.origin is None:
-        deleted = await remove(context, request, bucket, request.key, parsed.expect, version_id)
+        deleted, effect = await remove_with_effect(
+            context, request, bucket, request.key, parsed.expect, version_id
+        )
     else:
         keeps_marker = bucket.names_versions or parsed.origin.imported.is_inserted
         if version_id is not None or parsed.expect or not keeps_marker:
@@ -410,6 +412,7 @@ async def delete_object(context: Context, request: S3Request, parsed: DeleteObje
                 "enabled.",
             )
         check_importable(parsed.origin, bucket)
+        effect = "deleted"
         deleted = await context.objects.delete(
             bucket,
             request.key,
@@ -421,4 +424,4 @@ async def delete_object(context: Context, request: S3Request, parsed: DeleteObje
         headers += [DELETE_MARKER, (VERSION_ID, version_text(deleted.version_id).encode())]
     elif version_id is not None:
         headers.append((VERSION_ID, version_text(version_id).encode()))
-    return Response(status=204, headers=headers)
+    return Response(status=204, headers=headers, deletion_effects=(effect,))

@@ -9,6 +9,7 @@ from urllib.parse import unquote_to_bytes
 import attrs
 import msgspec
 
+from cluster.base.deletion_effects import DeletionEffect
 from cluster.base.path_sizes import SMALL_WORK
 from cluster.objects.model import Reader
 
@@ -251,6 +252,7 @@ class Response:
     length: int | None = None
     close: bool = False  # whether this response ends the connection
     deleted: Sequence[tuple[str, str | None]] = ()  # keys and version ids, for the audit log
+    deletion_effects: Sequence[DeletionEffect] = ()  # of each of those, or of a DeleteObject
     denial: str | None = None  # why a part of a successful request was denied, for operators
     read: ReadVersion | None = None  # for event notifications
     error: tuple[str, str] | None = None  # its code and message, which a HEAD has no body for

@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal, get_args
 import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse
+from cluster.base.deletion_effects import DeletionEffect
 
 LogLevel = Literal["debug", "info", "warning", "error"]
 LOG_LEVELS: tuple[LogLevel, ...] = get_args(LogLevel)  # in ascending order
@@ -64,7 +65,7 @@ class RequestRecord(_Record, frozen=True, kw_only=True, tag="request"):
 
 
 class DeletionRecord(_Record, frozen=True, kw_only=True, tag="deletion"):
-    """A key that was deleted. The caller is as in RequestRecord, and empty for a lifecycle rule."""
+    """A deletion of a key that has succeeded. The caller is as in RequestRecord, and empty for a lifecycle rule."""
 
     request_id: str
     remote: str
@@ -75,12 +76,14 @@ class DeletionRecord(_Record, frozen=True, kw_only=True, tag="deletion"):
     bucket: str
     key: str
     version_id: str | None  # if one version was removed by its id
+    effect: DeletionEffect = "deleted"
 
 
 class LostRecord(_Record, frozen=True, kw_only=True, tag="lost"):
     """A note that a node has had to drop records before this time."""
 
     records: int | None  # null in the history after a crash, which may have lost none
+    since: datetime | None = None  # no earlier record is missing; null if that is not known
 
 
 class AdminRecord(_Record, frozen=True, kw_only=True, tag="admin"):
@@ -124,6 +127,7 @@ class GetFeed(AdminRequest[FeedPage], frozen=True):
     1,000 records of each of these: log events, admin changes, admin refusals, denied requests, server errors, other
     failed requests, and those that took half a second or more. It keeps all others only for 15 seconds after a poll
     that has asked for them. A record must match all given filters; one that lacks the field of a filter does not match.
+    The filters ignore the letter case.
     """
 
     route = "GET /feed"
@@ -135,12 +139,14 @@ class GetFeed(AdminRequest[FeedPage], frozen=True):
     node: str = ""
     bucket: str = ""
     prefix: str = ""  # of the key
-    operation: str = ""  # an S3 operation, an admin action or a log event, in any case
-    caller: str = ""  # a user, an account, an access key, or a client's address
+    operation: str = ""  # an S3 operation, an admin action or a log event
+    caller: str = (
+        ""  # a user, an account, an access key, or a client's address; "root" is only the root key
+    )
     errors: bool = False  # only statuses of 400 and above, broken responses, warnings and errors
     min_seconds: Annotated[float, msgspec.Meta(ge=0, le=86_400)] = 0
     level: LogLevel = "debug"  # the lowest level of log records
-    text: str = ""  # occurs in the value of any field, in any case
+    text: str = ""  # occurs in the value of any field, or in BUCKET/KEY
 
 
 class ActiveShare(AdminResponse, frozen=True, kw_only=True):

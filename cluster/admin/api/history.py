@@ -9,7 +9,8 @@ import msgspec
 from cluster.admin.api.base import AdminRequest, AdminResponse
 from cluster.admin.api.feed import AdminRecord, DeletionRecord, LostRecord, RequestRecord
 
-# "buckets" also has the changes that users may make without an admin permission, such as to their own keys.
+# "buckets" also has the changes that users may make without an admin permission, such as to their own keys. The
+# deletion of a bucket is in both "deletions" and "buckets".
 HistoryPart = Literal["deletions", "buckets", "admin"]
 HISTORY_PARTS: Iterable[HistoryPart] = get_args(HistoryPart)
 type HistoryRecord = DeletionRecord | RequestRecord | AdminRecord | LostRecord
@@ -38,7 +39,8 @@ class GetHistory(AdminRequest[HistoryPage], frozen=True):
     """Searches the deletions, the changes of buckets and the admin changes that the nodes have recorded on disk.
 
     It returns up to 500 records. The filters are those of GetFeed, and both times are inclusive. A record of the kind
-    "lost" stands for records that a node could not keep, and matches any filter but the times.
+    "lost" stands for records that a node could not keep, and matches any filter if its gap overlaps the times. It is
+    ordered by the beginning of that gap.
     """
 
     route = "GET /history"

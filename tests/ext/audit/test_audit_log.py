@@ -3,6 +3,7 @@
 import json
 import re
 import threading
+from datetime import UTC, datetime
 
 import msgspec.inspect
 import pytest
@@ -22,12 +23,18 @@ from tests.support.cli.audit_collector import running_collector
 from tests.support.waiting import block_until
 
 
+def now():
+    return datetime.now(UTC)
+
+
 def line(number):
     return b'{"n":%d}\n' % number
 
 
 def open_queue(target, events, **options):
-    return AuditQueue(target, events.append, lambda count: b'{"lost":%d}\n' % count, **options)
+    return AuditQueue(
+        target, events.append, now, lambda count, _: b'{"lost":%d}\n' % count, **options
+    )
 
 
 def close(queue):
@@ -170,3 +177,21 @@ def test_a_key_can_neither_end_a_line_nor_control_a_terminal():
     key = "ü\u2028\x85\x9b\u202e\x7f\U000e0001\n"
     text = printable_json({"key": key})
     assert (text.isprintable(), json.loads(text), "ü" in text) == (True, {"key": key}, True)
+
+
+def test_the_note_of_a_loss_reaches_back_to_the_first_dropped_record(tmp_path):
+    path, events, gaps = tmp_path / "later" / "audit", [], []
+
+    def note(_count, since):
+        gaps.append(since)
+        return b"lost\n"
+
+    queue = AuditQueue(AuditFile(path, 0, 0), events.append, now, note, capacity=1)
+    queue.put(line(0))
+    block_until(lambda: queue.problem)
+    failing = now()
+    queue.put(line(1))
+    path.parent.mkdir()
+    block_until(lambda: queue.is_settled)
+    close(queue)
+    assert gaps[-1] < failing

@@ -1,12 +1,13 @@
 """The files of the history: their bound, their independence, and the search."""
 
+import os
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from cluster.admin.api.feed import DeletionRecord, LostRecord
 from cluster.admin.api.history import GetHistory
-from ext.audit.history import HistoryFile, begin_history, list_files
+from ext.audit.history import History, HistoryFile, begin_history, list_files
 from ext.audit.history_search import PAGE_RECORDS, HistorySearch
 from ext.audit.log import encode_line
 
@@ -86,3 +87,47 @@ async def test_a_torn_line_is_passed_over_and_a_loss_matches_every_filter(tmp_pa
     write(tmp_path, [loss])
     assert (await search(tmp_path))[0].records == [deletion(0), loss]
     assert (await search(tmp_path, caller="nobody"))[0].records == [loss]
+
+
+@pytest.mark.parametrize(
+    ("key", "filters"),
+    [
+        ("photos/single.jpg", {"text": "bkt/photos/single.jpg"}),
+        ("Caf\u00e9", {"text": "cafe\u0301"}),
+        ("Cafe\u0301", {"prefix": "CAF\u00c9"}),
+        ("Stra\u00dfe", {"text": "STRASSE"}),
+        ("k", {"bucket": "BKT", "caller": "Ann", "prefix": "K"}),
+    ],
+)
+async def test_a_record_is_found_as_it_is_shown_in_any_spelling(tmp_path, key, filters):
+    write(tmp_path, [deletion(0, "other"), deletion(1, key)])
+    assert (await search(tmp_path, **filters))[0].records == [deletion(1, key)]
+
+
+async def test_the_caller_root_is_not_every_user_of_its_account(tmp_path):
+    write(tmp_path, [deletion(0), deletion(1, user=None)])
+    assert (await search(tmp_path, caller="root"))[0].records == [deletion(1, user=None)]
+
+
+@pytest.mark.parametrize(("minute", "gaps"), [(-60, 0), (10, 1), (60, 1), (180, 0)])
+async def test_a_crash_is_found_at_any_time_at_which_it_may_have_happened(tmp_path, minute, gaps):
+    write(tmp_path, [deletion(0)])
+    for path in tmp_path.iterdir():
+        os.utime(path, (START.timestamp(), START.timestamp()))
+    restart = START + timedelta(hours=2)
+    history = History(print, lambda: restart)
+    history.open(tmp_path, "n")
+    history.note_crash(begin_history(tmp_path, restart))
+    for queue in history.stop():
+        queue.join(60)
+    since = START + timedelta(minutes=minute)
+    found, _ = await search(tmp_path, since=since, until=since + timedelta(minutes=1))
+    assert len(found.records) == gaps
+
+
+async def test_a_gap_is_in_one_page(tmp_path):
+    gap = LostRecord(time=START + timedelta(days=1), node_name="n", records=None, since=START)
+    write(tmp_path, [*map(deletion, range(1, 2 * PAGE_RECORDS)), gap])
+    first, _ = await search(tmp_path)
+    second, _ = await search(tmp_path, until=first.cut)
+    assert (first.records + second.records).count(gap) == 1

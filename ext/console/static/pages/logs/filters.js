@@ -23,9 +23,11 @@ export function filterForm({ view, query, signal, names, more, label }, search) 
     running.abort();
     running = new AbortController();
     if (signal.aborted) return;
-    const filters = Object.fromEntries(
-      Object.entries(formValues(form)).filter(([, value]) => value),
-    );
+    const trimmed = Object.entries(formValues(form)).map(([name, value]) => [
+      name,
+      value.trim?.() ?? value,
+    ]);
+    const filters = Object.fromEntries(trimmed.filter(([, value]) => value));
     rememberQuery({ view, ...filters });
     search(filters, AbortSignal.any([signal, running.signal]));
   }

@@ -15,6 +15,11 @@ import { badge, facts } from "../../ui/layout.js";
 import { keyLabel } from "../objects/names.js";
 
 const LEVEL_TONES = { debug: "neutral", info: "neutral", warning: "warning", error: "danger" };
+const EFFECTS = {
+  deleted: { tone: "info", mark: "deleted" },
+  "marker-removed": { tone: "ok", mark: "marker", note: "a delete marker was removed" },
+  "not-found": { tone: "neutral", mark: "no effect", note: "there was nothing to delete" },
+};
 
 /** Returns a list of records. Each is a button that shows all its fields. */
 export function recordList(records) {
@@ -23,8 +28,8 @@ export function recordList(records) {
 
 /** Returns one item of a `recordList`. */
 export function recordItem(record) {
-  const { tone, mark, title, detail } = summarize(record);
-  const time = new Date(record.time);
+  const { tone, mark, title, detail, cause } = summarize(record);
+  const time = new Date(record.since ?? record.time); // a gap is listed where it begins
   const isToday = time.toDateString() === new Date().toDateString();
   return h(
     "li",
@@ -34,12 +39,13 @@ export function recordItem(record) {
       { type: "button", onclick: () => showRecord(record, title) },
       h(
         "time.muted",
-        { datetime: record.time, title: formatTime(time) },
+        { datetime: record.since ?? record.time, title: formatTime(time) },
         isToday ? formatClock(time) : formatDay(time),
       ),
       h("span", badge(tone, mark)),
       h("span.record-node.muted", record.node_name),
       h("span.record-text", h("strong", title), " ", h("span.muted", detail)),
+      cause && h("span.record-cause", cause),
     ),
   );
 }
@@ -54,16 +60,26 @@ function summarize(record) {
       record.records == null
         ? "A process has crashed, and may not have recorded its last requests"
         : `${plural(record.records, "record")} could not be kept`;
-    return { tone: "warning", mark: "lost", title, detail: "They may have matched." };
+    const end = formatTime(new Date(record.time));
+    const gap = record.since
+      ? `between ${formatTime(new Date(record.since))} and ${end}`
+      : `before ${end}`;
+    return {
+      tone: "warning",
+      mark: "lost",
+      title,
+      cause: `Matching records may be missing ${gap}.`,
+    };
   }
   if (record.kind === "deletion") {
+    const { tone, mark, note } = EFFECTS[record.effect];
     const detail = [
       record.remote ? `by ${nameCaller(record)}` : "by a lifecycle rule",
-      record.version_id && "one version",
+      note ?? (record.version_id && "one version"),
       record.remote && record.operation,
     ];
     const title = `${record.bucket}/${keyLabel(record.key)}`;
-    return { tone: "info", mark: "deleted", title, detail: detail.filter(Boolean).join(" · ") };
+    return { tone, mark, title, detail: detail.filter(Boolean).join(" · ") };
   }
   const tone = record.status >= 500 ? "danger" : record.status >= 400 ? "warning" : "ok";
   if (record.kind === "admin") {
@@ -72,7 +88,7 @@ function summarize(record) {
       tone,
       mark: record.status,
       title: record.action,
-      detail: [`by ${record.caller}`, request].filter(Boolean).join(" · "),
+      detail: [`by ${record.caller.replace(/:$/, "")}`, request].filter(Boolean).join(" · "),
     };
   }
   const bytes = record.received_bytes + record.sent_bytes;
@@ -82,12 +98,12 @@ function summarize(record) {
     record.claimed_key ? `claims the key ${keyLabel(record.claimed_key)}` : nameCaller(record),
     bytes && formatBytes(bytes),
     formatLatency(record.seconds),
-    record.reason && keyLabel(record.reason),
   ];
   return {
     tone,
     mark: record.status,
     title: record.operation,
+    cause: record.reason && keyLabel(record.reason),
     detail: detail.filter(Boolean).join(" · "),
   };
 }
