@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from cli.output.console import paragraph, table
 from cli.output.text import format_size
 from cluster.admin.api.buckets import BucketUsage
-from cluster.admin.api.search import DirectoryUsage, LargeObject
+from cluster.admin.api.search import DirectoryUsage, LargeObject, OldVersions
 
 
 class MeasuredUsage(BucketUsage, frozen=True, kw_only=True):
@@ -19,6 +19,7 @@ class MeasuredUsage(BucketUsage, frozen=True, kw_only=True):
     directories: Sequence[DirectoryUsage] = ()  # the largest
     other_directories: DirectoryUsage | None = None  # the sum of the rest
     largest: Sequence[LargeObject] = ()
+    largest_old: Sequence[OldVersions] = ()
 
 
 def print_usage(rows: list[MeasuredUsage]) -> None:
@@ -83,12 +84,15 @@ def print_directories(rows: list[MeasuredUsage]) -> None:
             continue
         table(("total", "current", "old", "in uploads", "objects", "directory"), cells)
         print()
-        if row.largest:
-            largest = [
-                (format_size(entry.bytes), f"{row.bucket}/{entry.key}") for entry in row.largest
-            ]
-            table(("size", "largest objects"), largest)
-            print()
+        _print_largest("largest objects", row.bucket, row.largest)
+        _print_largest("largest old versions", row.bucket, row.largest_old)
+
+
+def _print_largest(title: str, bucket: str, entries: Sequence[LargeObject | OldVersions]) -> None:
+    if entries:
+        cells = [(format_size(entry.bytes), f"{bucket}/{entry.key}") for entry in entries]
+        table(("size", title), cells)
+        print()
 
 
 def _name_directory(row: MeasuredUsage, usage: DirectoryUsage) -> str:

@@ -21,6 +21,7 @@ from ext.identity.attempts import SignInAttempts
 from ext.identity.credentials import NodeCredential
 from ext.identity.ldap.sessions import LdapSessions
 from ext.site import ROUTE_ACTIONS, WebCaller, outage_actions
+from s3.policies.directories import named_directories
 
 SESSION_REQUESTS = (GetCaller, StartSession, EndSession)
 _MAX_FORM_BYTES = 8192  # enough for any name and password, and cheap to parse for a stranger
@@ -157,6 +158,7 @@ class SessionRoutes:
             expires_ms=credential.expires_ms,
             actions=sorted(actions),
             has_quorum=caller.has_quorum,
+            directories=named_directories(caller.identity.grants, caller.identity.user),
         )
 
 

@@ -6,7 +6,13 @@ from contextlib import suppress
 
 import trio
 
-from cluster.admin.api.search import DirectoryUsage, GetDirectoryUsage, LargeObject, UsagePage
+from cluster.admin.api.search import (
+    DirectoryUsage,
+    GetDirectoryUsage,
+    LargeObject,
+    OldVersions,
+    UsagePage,
+)
 from cluster.base.errors import NotFoundError
 from cluster.base.supervision import run_for_each
 from cluster.objects.model import Bucket, Objects, UploadInfo
@@ -37,6 +43,7 @@ class DirectoryScan:
         # For each directory, the fields of its DirectoryUsage.
         self._totals = defaultdict[bytes, Counter[str]](Counter)
         self._largest: list[tuple[int, bytes]] = []
+        self._largest_old: list[tuple[int, bytes]] = []
         self._scanned = 0
 
     async def run(self) -> UsagePage:
@@ -53,6 +60,7 @@ class DirectoryScan:
                 for directory, totals in self._totals.items()
             ],
             largest=[LargeObject(key.decode(), size) for size, key in self._largest],
+            largest_old=tuple(OldVersions(key.decode(), size) for size, key in self._largest_old),
             scanned=self._scanned,
             cursor=format_position(position),
         )
@@ -69,6 +77,7 @@ class DirectoryScan:
             limit=LISTED_ENTRIES,
             deadline=self._deadline,
         )
+        old_bytes = Counter({position.key: position.old_bytes})
         for entry in listing.entries:
             version = entry.version
             if version is None or version.delete_marker:
@@ -80,12 +89,19 @@ class DirectoryScan:
                 self._largest.append((version.size, entry.key))
             else:
                 totals["noncurrent_bytes"] += version.size
+                old_bytes[entry.key] += version.size
         self._largest = heapq.nlargest(_LARGEST, self._largest)
         self._scanned += len(listing.entries)
         resume = listing.resume
-        if resume is None:
-            return None
-        return ScanPosition(resume.key, resume.behind, are_uploads_done=True)
+        following = None
+        if resume is not None:
+            unfinished = old_bytes.pop(resume.key, 0)
+            following = ScanPosition(
+                resume.key, resume.behind, are_uploads_done=True, old_bytes=unfinished
+            )
+        self._largest_old += [(size, key) for key, size in old_bytes.items() if size]
+        self._largest_old = heapq.nlargest(_LARGEST, self._largest_old)
+        return following
 
     async def _add_uploads(self, start: bytes) -> ScanPosition | None:
         uploads, has_more = await self._objects.list_uploads(

@@ -6,6 +6,7 @@ from typing import NamedTuple
 import trio
 
 from cluster.admin.api.search import FindObjects, FoundObject, FoundPage
+from cluster.base.folding import fold
 from cluster.objects.model import Bucket, VersionOutline
 from ext.search.positions import (
     LISTED_ENTRIES,
@@ -33,7 +34,7 @@ async def find_objects(context: Context, bucket: Bucket, request: FindObjects) -
     """Returns the next page. It ends with the first listing that has a match. Raises AdminError, ClusterError."""
     deadline = trio.current_time() + PAGE_SECONDS
     start: bytes | None = parse_position(request.cursor).key
-    text = request.text.casefold()
+    text = fold(request.text)
     skipped = len(request.prefix)
     keys: list[_Key] = []
     matches: list[_Key] = []
@@ -41,7 +42,7 @@ async def find_objects(context: Context, bucket: Bucket, request: FindObjects) -
     while start is not None and not matches and trio.current_time() < deadline:
         keys, start = await _list_keys(context, bucket, request, start, deadline)
         scanned += len(keys)
-        matches = [found for found in keys if text in found.key.decode()[skipped:].casefold()]
+        matches = [found for found in keys if text in fold(found.key.decode()[skipped:])]
     if len(matches) > _MAX_MATCHES:
         start = matches[_MAX_MATCHES].key
         scanned -= sum(found.key >= start for found in keys)

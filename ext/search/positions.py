@@ -20,6 +20,7 @@ class ScanPosition(msgspec.Struct, frozen=True, array_like=True):
     key: bytes = b""
     behind: bytes | None = None
     are_uploads_done: bool = False
+    old_bytes: int = 0  # in those noncurrent versions of `key` that have been listed
 
     @property
     def among_versions(self) -> VersionPosition:

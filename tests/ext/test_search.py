@@ -6,6 +6,7 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.api.search import DirectoryUsage, FindObjects, GetDirectoryUsage
 from ext.search.directories import DirectoryScan
 from ext.search.finding import find_objects
+from ext.search.positions import LISTED_ENTRIES
 from tests.support.s3.rewindable_bucket import RewindableBucket
 
 KEYS = [f"d{number % 3}/{number:04}/object" for number in range(1300)]
@@ -55,3 +56,19 @@ async def test_a_cursor_that_no_page_has_given_is_refused(cursor):
     record = await bucket.objects.get_bucket("bkt")
     with pytest.raises(AdminError, match="cursor"):
         await find_objects(bucket.s3.context, record, FindObjects("bkt", "a", cursor=cursor))
+
+
+async def test_the_old_versions_of_a_key_add_up_across_listings():
+    bucket = RewindableBucket()
+    await bucket.create()
+    for key in ["a"] * 3 + ["b"] * (LISTED_ENTRIES + 1) + ["c"]:
+        await bucket.ask("PUT", key, b"12")
+    await bucket.ask("DELETE", "c")
+    record = await bucket.objects.get_bucket("bkt")
+    found, cursor = [], ""
+    while cursor is not None:
+        request = GetDirectoryUsage("bkt", cursor=cursor)
+        page = await DirectoryScan(bucket.objects, record, request).run()
+        found += [(old.key, old.bytes) for old in page.largest_old]
+        cursor = page.cursor
+    assert sorted(found) == [("a", 4), ("b", 2 * LISTED_ENTRIES), ("c", 2)]

@@ -18,7 +18,13 @@ from cli.output.console import show
 from cli.output.usage import MeasuredUsage, print_directories, print_usage
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import BucketUsage, ListBucketUsage
-from cluster.admin.api.search import DirectoryUsage, GetDirectoryUsage, LargeObject, UsagePage
+from cluster.admin.api.search import (
+    DirectoryUsage,
+    GetDirectoryUsage,
+    LargeObject,
+    OldVersions,
+    UsagePage,
+)
 
 _QUICK_SECONDS = 2.0  # for the scans of a command without --depth, in all
 _SHOWN_DIRECTORIES = 20
@@ -60,6 +66,7 @@ class _Totals:
     def __init__(self) -> None:
         self.directories: dict[str, DirectoryUsage] = {}
         self.largest: list[LargeObject] = []
+        self.largest_old: list[OldVersions] = []
 
     def add(self, page: UsagePage) -> None:
         for usage in page.directories:
@@ -67,6 +74,10 @@ class _Totals:
             self.directories[usage.prefix] = usage if known is None else known + usage
         self.largest = sorted([*self.largest, *page.largest], key=lambda large: -large.bytes)
         del self.largest[_SHOWN_OBJECTS:]
+        self.largest_old = sorted(
+            [*self.largest_old, *page.largest_old], key=lambda old: -old.bytes
+        )
+        del self.largest_old[_SHOWN_OBJECTS:]
 
     @property
     def whole(self) -> DirectoryUsage:
@@ -138,6 +149,7 @@ def _measure_fully(state: Path | None, row: BucketUsage, prefix: str, depth: int
         directories=ranked[:_SHOWN_DIRECTORIES],
         other_directories=sum(others, DirectoryUsage(prefix=prefix)) if others else None,
         largest=totals.largest,
+        largest_old=totals.largest_old,
     )
     return _with_sizes(usage, totals.whole)
 

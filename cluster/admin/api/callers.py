@@ -21,6 +21,7 @@ class CallerInfo(AdminResponse, frozen=True):
     expires_ms: int | None
     actions: list[str]
     has_quorum: bool  # if not, `actions` has only those that show the health of the cluster
+    directories: tuple[str, ...] = ()  # to which its policies limit the listing of some bucket
 
 
 class GetCaller(AdminRequest[CallerInfo], frozen=True):

@@ -74,11 +74,19 @@ class LargeObject(AdminResponse, frozen=True):
     bytes: int
 
 
+class OldVersions(AdminResponse, frozen=True):
+    """A key, with the size of all its noncurrent versions before erasure coding."""
+
+    key: str
+    bytes: int
+
+
 class UsagePage(AdminResponse, frozen=True, kw_only=True):
     """The usage of some versions or uploads. A directory can appear in several pages, whose values add up."""
 
     directories: list[DirectoryUsage]
     largest: list[LargeObject]  # up to ten
+    largest_old: tuple[OldVersions, ...] = ()  # up to ten, whose last version is in this page
     scanned: int  # versions, delete markers and uploads
     cursor: str | None
 

@@ -222,3 +222,15 @@ def test_an_object_that_only_resembles_a_copy_is_not_taken_for_one(console, page
     page.get_by_role("button", name="Merge").click()
     expect(left_out(page)).to_contain_text(["The new name is taken"] * 3)
     assert contents(node, "alike") == before
+
+
+def test_an_object_is_not_its_own_copy_under_another_spelling_of_its_bucket(console, page, node):
+    fill_bucket(node, "itself", {"a": b"1"})
+    console.visit("/objects/itself")
+    for bucket in "itself/", "/itself", "ITSELF", " itself ":
+        choose(page, "a", "Move")
+        fill_form(page, {"To the bucket": bucket})
+        console.press("Move")
+        expect(page.get_by_role("alert")).not_to_be_empty()
+        assert contents(node, "itself") == {"a": b"1"}
+        submit(console, "Cancel")

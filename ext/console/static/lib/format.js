@@ -19,6 +19,11 @@ const clock = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycl
 /** Compares two names for sorting, so that "drive2" comes before "drive10". */
 export const compareNames = new Intl.Collator("en", { numeric: true }).compare;
 
+/** Returns a text in the form in which searches compare: without case, composed accents or outer blanks. */
+export function foldText(text) {
+  return text.trim().toLowerCase().normalize("NFD").replaceAll("ς", "σ");
+}
+
 /** Formats a size in binary units, such as "1.5 GiB". */
 export function formatBytes(bytes) {
   if (bytes == null) return UNKNOWN;

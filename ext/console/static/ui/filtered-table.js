@@ -1,7 +1,7 @@
 // A table with a search field, for a list that is loaded completely.
 
 import { fill, h } from "../lib/dom.js";
-import { formatCount } from "../lib/format.js";
+import { foldText, formatCount } from "../lib/format.js";
 import { button } from "./button.js";
 import { searchField } from "./form.js";
 import { emptyState } from "./states.js";
@@ -16,7 +16,7 @@ export function filteredTable({ text, rows, ...options }) {
   const content = h("div.stack");
   const empty = h("div.card", emptyState({ icon: "search", title: "Nothing matches" }));
   function draw(words, limit) {
-    const found = rows.filter((row) => text(row).toLowerCase().includes(words));
+    const found = rows.filter((row) => foldText(text(row)).includes(words));
     const more = `Show more (${formatCount(found.length - limit)} left)`;
     fill(
       content,
@@ -24,7 +24,10 @@ export function filteredTable({ text, rows, ...options }) {
       found.length > limit && button(more, { onclick: () => draw(words, limit + ROWS_AT_A_TIME) }),
     );
   }
-  const oninput = ({ target }) => draw(target.value.trim().toLowerCase(), ROWS_AT_A_TIME);
-  draw("", ROWS_AT_A_TIME);
-  return [h("div.row", searchField(`Search ${options.label.toLowerCase()}`, { oninput })), content];
+  const label = `Search ${options.label.toLowerCase()}`;
+  // When a page is rendered again after a change, its old content is still on display.
+  const value = document.querySelector(`main input[aria-label="${label}"]`)?.value ?? "";
+  const oninput = ({ target }) => draw(foldText(target.value), ROWS_AT_A_TIME);
+  draw(foldText(value), ROWS_AT_A_TIME);
+  return [h("div.row", searchField(label, { value, oninput })), content];
 }

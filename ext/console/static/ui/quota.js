@@ -2,7 +2,7 @@
 
 import { api } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { BYTE_UNITS, formatBytes, formatCount } from "../lib/format.js";
+import { BYTE_UNITS, formatBytes, formatCount, plural } from "../lib/format.js";
 import { shownRow } from "../lib/shown.js";
 import { editDialog } from "./edit.js";
 import { field, select } from "./form.js";
@@ -40,7 +40,7 @@ export function describeQuota({
 }) {
   const limits = [
     maxBytes && `${formatBytes(bytes)} of ${formatBytes(maxBytes)}`,
-    maxObjects && `${formatCount(objects)} of ${formatCount(maxObjects)} objects`,
+    maxObjects && `${formatCount(objects)} of ${plural(maxObjects, "object")}`,
   ];
   return limits.filter(Boolean).join(", and ") || "No limit";
 }

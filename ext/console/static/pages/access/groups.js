@@ -13,6 +13,7 @@ import {
   editNames,
   editPolicies,
   listIfAllowed,
+  markDisabled,
   nameCell,
   nameChoices,
   nameList,
@@ -23,12 +24,17 @@ import {
 
 /** Loads the tab. */
 export async function groupsTab(signal) {
+  const [groups, users] = await Promise.all([
+    api.get("/groups", {}, { signal }),
+    listIfAllowed("admin:ListUsers", "/users", signal),
+  ]);
+  const markUser = markDisabled("user", users);
   return {
     description: "The policies of a group apply to all its members.",
     actions: addButton("admin:AddGroup", "Add group", addGroup),
     content: filteredTable({
       label: "Groups",
-      rows: await api.get("/groups", {}, { signal }),
+      rows: groups,
       text: ({ group, policies, members }) => [group, ...policies, ...members].join(" "),
       empty: nothingYet(
         "user",
@@ -38,7 +44,7 @@ export async function groupsTab(signal) {
       columns: [
         { title: "Group", cell: ({ group, disabled }) => nameCell(group, disabled) },
         { title: "Policies", cell: policiesCell },
-        { title: "Members", wide: true, cell: ({ members }) => nameList(members) },
+        { title: "Members", wide: true, cell: ({ members }) => nameList(members.map(markUser)) },
         { title: "Actions", actions: true, cell: actions },
       ],
     }),
@@ -85,10 +91,12 @@ async function addGroup() {
 async function editMembers(row) {
   const { group } = row;
   const change = (verb) => (user) => api.post(`/group/${verb}-member`, { group, user });
+  const users = await listIfAllowed("admin:ListUsers", "/users");
   return editNames({
     title: `Members of ${group}`,
     legend: "Users",
-    all: (await listIfAllowed("admin:ListUsers", "/users")).map(({ user }) => user),
+    all: users.map(({ user }) => user),
+    label: markDisabled("user", users),
     kind: "group",
     row,
     list: "members",

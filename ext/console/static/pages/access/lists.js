@@ -1,8 +1,8 @@
 // What the tabs of the access page share: their lists, and the editing of sets of names.
 
 import { api } from "../../lib/api.js";
-import { h } from "../../lib/dom.js";
-import { may } from "../../lib/session.js";
+import { fill, h } from "../../lib/dom.js";
+import { caller, may } from "../../lib/session.js";
 import { shownRow } from "../../lib/shown.js";
 import { button, copyButton } from "../../ui/button.js";
 import { editDialog, report } from "../../ui/edit.js";
@@ -94,9 +94,12 @@ export function switchItem(kind, name, row) {
   return may(action) && { label, icon: isDisabled ? "play" : "pause", onclick };
 }
 
-/** Returns a checkbox for each name. The method `chosen()` of the element returns the checked ones. */
-export function nameChoices(legend, names, checked = []) {
-  const box = (name) => checkbox(name, { value: name, checked: checked.includes(name) });
+/**
+ * Returns a checkbox for each name, which `label(name)` describes. The method `chosen()` of the element
+ * returns the checked ones.
+ */
+export function nameChoices(legend, names, checked = [], label = (name) => name) {
+  const box = (name) => checkbox(label(name), { value: name, checked: checked.includes(name) });
   const element = h(
     "fieldset.choices",
     h("legend", legend),
@@ -106,34 +109,43 @@ export function nameChoices(legend, names, checked = []) {
   return Object.assign(element, { chosen });
 }
 
+/** Returns a function that marks the names of those "user" or "group" `rows` that are disabled. */
+export function markDisabled(kind, rows) {
+  const disabled = new Set(rows.filter((row) => row.disabled).map((row) => row[kind]));
+  return (name) => (disabled.has(name) ? `${name} (disabled)` : name);
+}
+
 /**
  * Opens a form that changes the set of names in the field `list` of a row, by calling `add` and `remove`
- * with single names. `kind` and `row` are those of `shownRow`.
+ * with single names. `kind` and `row` are those of `shownRow`, and `label` is that of `nameChoices`.
  */
-export function editNames({ title, legend, all, kind, row, list, add, remove }) {
-  const choices = nameChoices(legend, [...new Set([...all, ...row[list]])], row[list]);
+export function editNames({ title, legend, all, label, kind, row, list, add, remove }) {
+  const choices = nameChoices(legend, [...new Set([...all, ...row[list]])], row[list], label);
   const shown = shownRow(kind, row, list);
+  const warning = h("div");
+  function warn() {
+    const isOwn = concernsCaller(row) || concernsCaller({ ...row, [list]: choices.chosen() });
+    fill(warning, isOwn && ownRightsWarning()).hidden = !isOwn;
+  }
   async function action(_values, _signal, current) {
     const [wanted, present] = [choices.chosen(), new Set(current[list])];
-    const expectPresent = () => shown.expect({ ...row, [list]: [...present] });
-    // Adding comes first, so that administrators who replace their own policy can finish.
-    for (const name of wanted.filter((one) => !present.has(one))) {
-      present.add(name);
-      expectPresent();
-      await add(name);
-    }
-    for (const name of [...present].filter((one) => !wanted.includes(one))) {
-      present.delete(name);
-      expectPresent();
-      await remove(name);
+    // Adding comes first, so that administrators who replace their own policy can finish. Their own
+    // membership comes last, because they may be unable to do anything afterwards.
+    const changed = [
+      ...wanted.filter((name) => !present.has(name)),
+      ...current[list].filter((name) => !wanted.includes(name)),
+    ];
+    const isCaller = (name) => list === "members" && name === caller().user;
+    for (const name of changed.toSorted((a, b) => isCaller(a) - isCaller(b))) {
+      const isRemoved = present.delete(name);
+      if (!isRemoved) present.add(name);
+      shown.expect({ ...row, [list]: [...present] });
+      await (isRemoved ? remove(name) : add(name));
     }
   }
-  return editDialog({
-    title,
-    body: [concernsCaller(row) && ownRightsWarning(), choices],
-    shown,
-    action,
-  });
+  choices.onchange = warn;
+  warn();
+  return editDialog({ title, body: [choices, warning], shown, action });
 }
 
 /** Opens the form for the policies of the "user", "group" or "role" that `holder` describes. */

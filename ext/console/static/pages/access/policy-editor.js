@@ -8,7 +8,7 @@ import { field, select, textarea } from "../../ui/form.js";
 import { banner } from "../../ui/layout.js";
 import { errorBanner } from "../../ui/states.js";
 import { message } from "../../ui/text.js";
-import { findInputProblem, findUselessResources } from "./policy-names.js";
+import { findInputProblem, findMissingBucket, findUselessResources } from "./policy-names.js";
 
 const TYPING_SECONDS = 0.8;
 const JSON_STRING = /"(?:[^"\\]|\\.)*"/g;
@@ -99,19 +99,23 @@ function templateForm(templates, bucket, add) {
     };
     fill(inputs, template.inputs.map(input));
   }
-  function onclick() {
+  async function onclick() {
     const entries = [...inputs.querySelectorAll("input")].map(({ dataset, value }) => [
       dataset.key,
       value.trim(),
     ]);
-    const mistake = entries.map(([key, value]) => findInputProblem(key, value)).find(Boolean);
+    const { statements } = template;
+    const typed = Object.fromEntries(entries);
+    const mistake =
+      entries.map(([key, value]) => findInputProblem(key, value)).find(Boolean) ??
+      (await findMissingBucket(typed.bucket));
     fill(problem, mistake && banner("danger", h("p", mistake)));
     if (mistake) return;
     isEdited = false;
-    const values = { bucket, ...Object.fromEntries(entries) };
+    const values = { bucket, ...typed };
     // Without the slash, "public" would also grant "public-internal/".
     values.prefix &&= values.prefix.replace(/[^/*]$/, "$&/");
-    return add(template.statements(values));
+    return add(statements(values));
   }
   // Enter would otherwise save the policy without the statements that the user has just described.
   function onkeydown(event) {

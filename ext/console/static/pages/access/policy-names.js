@@ -1,4 +1,6 @@
-// Finds names that a policy may contain, but that can never match anything.
+// Finds names that a policy may contain, but that match nothing.
+
+import { s3 } from "../../lib/s3.js";
 
 const BUCKET_PATTERN = /^[a-z0-9.*?-]+$/;
 const VARIABLE = /\$\{[^}]*\}/g;
@@ -16,6 +18,17 @@ export function findInputProblem(input, value) {
     return "Enter only the name of a user, such as ann.";
   }
   return null;
+}
+
+/** Resolves to the advice for the name of a bucket that is known not to exist, or else to null. */
+export async function findMissingBucket(bucket) {
+  if (!bucket || /[*?$]/.test(bucket)) return null;
+  const error = await s3("HEAD", { bucket }).then(
+    () => null,
+    (refusal) => refusal,
+  );
+  if (![400, 404].includes(error?.status)) return null;
+  return `There is no bucket ${bucket}. Create it first, or write its name into the document yourself.`;
 }
 
 /** Returns the ARNs in the text of a policy that no bucket can match. */

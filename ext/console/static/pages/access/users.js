@@ -17,6 +17,7 @@ import {
   editNames,
   editPolicies,
   listIfAllowed,
+  markDisabled,
   nameCell,
   nameList,
   nothingYet,
@@ -28,10 +29,12 @@ import { newPasswordField } from "./own.js";
 
 /** Loads the tab. */
 export async function usersTab(signal) {
-  const [users, keys] = await Promise.all([
+  const [users, keys, allGroups] = await Promise.all([
     api.get("/users", {}, { signal }),
     listIfAllowed("admin:ListAccessKeys", "/keys", signal),
+    listIfAllowed("admin:ListGroups", "/groups", signal),
   ]);
+  const markGroup = markDisabled("group", allGroups);
   const keysByUser = Map.groupBy(keys, ({ user }) => user);
   const credentials = ({ user, has_password: hasPassword }) => {
     const count = keysByUser.get(user)?.length;
@@ -60,7 +63,7 @@ export async function usersTab(signal) {
         { title: "Policies", cell: policiesCell },
         users.some(({ groups }) => groups.length) && {
           title: "Groups",
-          cell: ({ groups }) => nameList(groups),
+          cell: ({ groups }) => nameList(groups.map(markGroup)),
         },
         { title: "Credentials", cell: credentials },
         { title: "Size of its buckets", numeric: true, cell: quotaCell },
@@ -93,10 +96,12 @@ function actions(row) {
 async function editGroups(row) {
   const { user } = row;
   const change = (verb) => (group) => api.post(`/group/${verb}-member`, { group, user });
+  const groups = await listIfAllowed("admin:ListGroups", "/groups");
   return editNames({
     title: `Groups of ${user}`,
     legend: "Member of",
-    all: (await listIfAllowed("admin:ListGroups", "/groups")).map(({ group }) => group),
+    all: groups.map(({ group }) => group),
+    label: markDisabled("group", groups),
     kind: "user",
     row,
     list: "groups",

@@ -2,7 +2,7 @@
 
 import { api } from "../../lib/api.js";
 import { fill, h, patch } from "../../lib/dom.js";
-import { formatBytes, formatCount, plural } from "../../lib/format.js";
+import { formatBytes, plural } from "../../lib/format.js";
 import { currentAddress, href } from "../../lib/router.js";
 import { button } from "../../ui/button.js";
 import { legend } from "../../ui/chart.js";
@@ -13,7 +13,8 @@ import { table } from "../../ui/table.js";
 import { keyText, parentOf } from "../objects/names.js";
 import { pathSteps } from "../objects/path.js";
 
-const MOST_BARS = 15;
+const FIRST_BARS = 15;
+const MORE_BARS = 100;
 const MOST_OBJECTS = 10;
 const SIZES = [
   { label: "Current objects", tone: "info", value: (usage) => usage.current_bytes },
@@ -28,12 +29,17 @@ export function directoriesCard(bucket, signal) {
   const link = (directory) => href(`/buckets/${bucket}/usage`, { prefix: directory });
   const [status, content] = [h("div.row.spread"), h("div.stack", loadingState())];
   const stopped = new AbortController();
-  const scan = { directories: new Map(), largest: [], scanned: 0 };
+  const scan = { directories: new Map(), largest: [], largestOld: [], scanned: 0 };
+  let bars = FIRST_BARS;
+  function showMore() {
+    bars += MORE_BARS;
+    show();
+  }
   const progress = h("p.muted.small", { role: "status" }, "Scanning…");
   fill(status, progress, button("Stop", { kind: "small", onclick: () => stopped.abort() }));
   function show() {
-    progress.textContent = `Scanning… ${formatCount(scan.scanned)} versions so far`;
-    patch(content, draw(scan, bucket, prefix, link));
+    progress.textContent = `Scanning… ${plural(scan.scanned, "version")} so far`;
+    patch(content, draw(scan, { bucket, prefix, link, bars, showMore }));
   }
   measure({ bucket, prefix }, scan, AbortSignal.any([signal, stopped.signal]), show).then(
     () => fill(status, h("p.muted.small", { role: "status" }, describeWhole(scan))),
@@ -63,13 +69,16 @@ async function measure(query, scan, signal, onPage) {
     for (const usage of page.directories) {
       scan.directories.set(usage.prefix, add(usage, scan.directories.get(usage.prefix)));
     }
-    scan.largest = [...scan.largest, ...page.largest]
-      .sort((a, b) => b.bytes - a.bytes)
-      .slice(0, MOST_OBJECTS);
+    scan.largest = keepLargest([...scan.largest, ...page.largest]);
+    scan.largestOld = keepLargest([...scan.largestOld, ...page.largest_old]);
     scan.scanned += page.scanned;
     onPage();
     cursor = page.cursor;
   } while (cursor);
+}
+
+function keepLargest(keys) {
+  return keys.sort((a, b) => b.bytes - a.bytes).slice(0, MOST_OBJECTS);
 }
 
 function add(usage, other = NOTHING) {
@@ -90,14 +99,14 @@ function describeWhole({ directories }) {
   return `${formatBytes(totalOf(whole))} in all, with ${plural(whole.objects, "current object")}`;
 }
 
-function draw({ directories, largest }, bucket, prefix, link) {
+function draw({ directories, largest, largestOld }, { bucket, prefix, link, bars, showMore }) {
   const ranked = [...directories.values()].sort((a, b) => totalOf(b) - totalOf(a));
   if (!ranked.length) return emptyState({ icon: "directory", title: "Nothing is stored here" });
-  const others = ranked.slice(MOST_BARS);
-  const rows = [...ranked.slice(0, MOST_BARS), ...(others.length ? [sum(others)] : [])];
+  const others = ranked.slice(bars);
+  const rows = [...ranked.slice(0, bars), ...(others.length ? [sum(others)] : [])];
   const longest = Math.max(1, ...rows.map(totalOf));
   function name(usage) {
-    if (usage.prefix === undefined) return h("span.muted", `${formatCount(others.length)} others`);
+    if (usage.prefix === undefined) return h("span.muted", plural(others.length, "other"));
     if (usage.prefix === prefix) return h("span.muted", "Objects at this level");
     const label = keyText(usage.prefix.slice(prefix.length));
     return h("a.entry.is-directory", { href: link(usage.prefix) }, icon("directory"), label);
@@ -113,7 +122,10 @@ function draw({ directories, largest }, bucket, prefix, link) {
   return [
     legend(SIZES, sum(ranked), formatBytes),
     h("ol.size-bars", { "aria-label": "Largest directories" }, rows.map(row)),
-    largest.length > 0 && largestTable(bucket, prefix, largest),
+    others.length > 0 &&
+      h("div", button("Show more directories", { kind: "small", onclick: showMore })),
+    largestTable("Largest objects", largest, { bucket, prefix }),
+    largestTable("Largest old versions", largestOld, { bucket, prefix, deleted: "1" }),
   ];
 }
 
@@ -129,19 +141,20 @@ function bar(usage, longest) {
   );
 }
 
-function largestTable(bucket, prefix, rows) {
+function largestTable(title, rows, { bucket, prefix, deleted }) {
+  if (!rows.length) return null;
   const link = ({ key }) =>
     h(
       "a.entry",
-      { href: href(`/objects/${bucket}`, { prefix: parentOf({ key }), key }) },
+      { href: href(`/objects/${bucket}`, { prefix: parentOf({ key }), deleted, key }) },
       keyText(key.slice(prefix.length)),
     );
   return table({
-    label: "Largest objects",
+    label: title,
     rows,
     key: ({ key }) => key,
     columns: [
-      { title: "Largest objects", wide: true, cell: link },
+      { title, wide: true, cell: link },
       { title: "Size", numeric: true, cell: ({ bytes }) => formatBytes(bytes) },
     ],
   });

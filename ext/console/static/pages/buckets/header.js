@@ -2,7 +2,6 @@
 
 import { h } from "../../lib/dom.js";
 import { href } from "../../lib/router.js";
-import { may } from "../../lib/session.js";
 import { banner, pageHeader, tabs } from "../../ui/layout.js";
 import { isPublic } from "./configuration.js";
 
@@ -18,7 +17,7 @@ export async function bucketHeader(bucket, current, signal) {
     pageHeader({ title: bucket, crumbs: [{ label: "Buckets", href: href("/buckets") }] }),
     tabs("Bucket", [
       tab("objects", "Objects"),
-      may("admin:ListBucketUsage") && tab("usage", "Usage"),
+      tab("usage", "Usage"),
       tab("permissions", "Permissions"),
       tab("lifecycle", "Lifecycle"),
       tab("events", "Events"),

@@ -122,7 +122,7 @@ function bucketTable(buckets, publicNames) {
 function actions(bucket) {
   const go = (tab) => () => navigate(`/buckets/${bucket}/${tab}`);
   return menu(`Actions for ${bucket}`, [
-    may("admin:ListBucketUsage") && { label: "Usage", icon: "overview", onclick: go("usage") },
+    { label: "Usage", icon: "overview", onclick: go("usage") },
     { label: "Permissions", icon: "policy", onclick: go("permissions") },
     { label: "Settings", icon: "settings", onclick: go("settings") },
     { label: "Delete", icon: "trash", kind: "danger", onclick: () => deleteBucket(bucket) },
@@ -139,8 +139,8 @@ function openByName() {
     ],
     submit: "Open",
     action: ({ bucket, prefix }) =>
-      navigate(`/objects/${encodeURIComponent(bucket)}`, {
-        prefix: prefix.replace(/[^/]$/, "$&/"),
+      navigate(`/objects/${encodeURIComponent(bucket.trim())}`, {
+        prefix: prefix.trim().replace(/[^/]$/, "$&/"),
       }),
   });
 }

@@ -2,7 +2,7 @@
 
 import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
-import { formatBytes, formatCount } from "../../lib/format.js";
+import { formatBytes, formatCount, plural } from "../../lib/format.js";
 import { may } from "../../lib/session.js";
 import { card, stat } from "../../ui/layout.js";
 import { live } from "../../ui/states.js";
@@ -15,7 +15,7 @@ const POLL_SECONDS = 10;
 export function usageTab(bucket, signal) {
   const load = () => api.get("/buckets/usage", { bucket }, { signal });
   return [
-    live(signal, load, draw, { seconds: POLL_SECONDS }),
+    may("admin:ListBucketUsage") && live(signal, load, draw, { seconds: POLL_SECONDS }),
     directoriesCard(bucket, signal),
     may("admin:GetGrowth") && growthCard(signal, bucket),
   ];
@@ -34,7 +34,7 @@ function draw([usage]) {
     figure(
       "Old versions",
       formatCount(usage.versions - usage.objects),
-      `and ${formatCount(usage.delete_markers)} delete markers`,
+      `and ${plural(usage.delete_markers, "delete marker")}`,
     ),
     figure("Incomplete uploads", formatCount(usage.uploads), "that are still open"),
     usage.account_saved_bytes !== null &&

@@ -2,14 +2,21 @@
 
 import { h } from "../../lib/dom.js";
 import { icon } from "../../ui/icons.js";
-import { toastError } from "../../ui/toast.js";
+import { toast, toastError } from "../../ui/toast.js";
+
+const EMPTY_DIRECTORIES =
+  "The browser leaves out empty directories. To upload those, too, drop the directory on this page.";
 
 /** Lets the user choose files, or with `directory` all files in one directory. */
 export function pickFiles({ directory = false } = {}) {
   const input = h("input", { type: "file", multiple: true, webkitdirectory: directory });
   return new Promise((resolve) => {
     const withPath = (file) => ({ file, path: file.webkitRelativePath || file.name });
-    input.onchange = input.oncancel = () => resolve([...input.files].map(withPath));
+    input.oncancel = () => resolve([]);
+    input.onchange = () => {
+      if (directory) toast(EMPTY_DIRECTORIES, "info");
+      resolve([...input.files].map(withPath));
+    };
     input.click();
   });
 }

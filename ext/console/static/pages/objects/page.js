@@ -18,6 +18,7 @@ import { bucketHeader } from "../buckets/header.js";
 import { historyLink } from "../logs/history.js";
 import { openDetails } from "./details.js";
 import { downloadArchive, downloadObject } from "./download.js";
+import { entrances } from "./entrances.js";
 import { outermost } from "./expansion.js";
 import { acceptDrops, pickFiles } from "./files.js";
 import { listObjects, listWithDeleted } from "./listing.js";
@@ -28,9 +29,17 @@ import { iconFor } from "./preview.js";
 import { openRelocation } from "./relocation-dialog.js";
 import { confirmRemoval } from "./removal-dialog.js";
 import { openRewind } from "./rewind.js";
-import { findBelow } from "./search.js";
+import { findBelow, findInSmallDirectory, MOST_FOLDED } from "./search.js";
 import { openShareDialog } from "./share.js";
-import { KEY_ORDER, listSorted, MOST_SORTED, ORDERS, sortableColumn, sortMenu } from "./sorting.js";
+import {
+  KEY_ORDER,
+  listSorted,
+  MOST_SORTED,
+  ORDERS,
+  sortableColumn,
+  sortEntries,
+  sortMenu,
+} from "./sorting.js";
 import { enqueueUploads, uploadEvents } from "./uploads.js";
 
 const PAGE_SIZE = 100;
@@ -52,7 +61,7 @@ export async function render({ params: { bucket }, query, signal }) {
 class Directory {
   #cursors = [null]; // of the pages up to the current one
   #page = { entries: [], next: null };
-  #sorted = null; // the whole directory, unless it is shown in the order of its keys
+  #sorted = null; // the whole directory, or all its matches, unless S3 gives the pages
   #selected = new Set();
   #loading = new AbortController();
   #content = h("div.stack");
@@ -102,6 +111,7 @@ class Directory {
         h(
           "div.card",
           errorState(error, () => this.load()),
+          error.status === 403 && entrances(this.bucket, this.prefix, signal),
         ),
       );
     }
@@ -120,9 +130,16 @@ class Directory {
     const list = this.showsDeleted ? listWithDeleted : listObjects;
     const cursor = this.#cursors.at(-1);
     if (this.isSearching) return this.#search(cursor, signal);
-    const query = { bucket: this.bucket, prefix: this.prefix + this.find, delimiter: "/", signal };
-    if (this.order === KEY_ORDER) return list({ ...query, limit: PAGE_SIZE, cursor });
-    const { entries } = (this.#sorted ??= await listSorted(list, query, this.order));
+    const { bucket, prefix, find: text, order } = this;
+    const isOffset = cursor === null || Number.isInteger(cursor); // and not a position in S3's listing
+    if (text && !this.#sorted && isOffset) {
+      const found = await findInSmallDirectory(list, { bucket, prefix, text, signal });
+      this.#sorted = found && { entries: sortEntries(found, order), isFolded: true };
+    }
+    const query = { bucket, prefix: prefix + text, delimiter: "/", signal };
+    if (order === KEY_ORDER && !this.#sorted && !Number.isInteger(cursor))
+      return list({ ...query, limit: PAGE_SIZE, cursor });
+    const { entries } = (this.#sorted ??= await listSorted(list, query, order));
     const [start, end] = [cursor ?? 0, (cursor ?? 0) + PAGE_SIZE];
     return { entries: entries.slice(start, end), next: end < entries.length ? end : null };
   }
@@ -199,7 +216,7 @@ class Directory {
             icon: "download",
             onclick: () => downloadArchive(bucket, prefix),
           },
-          may("admin:ListBucketUsage") && {
+          {
             label: "What takes the space",
             icon: "overview",
             onclick: () => navigate(`/buckets/${bucket}/usage`, { prefix }),
@@ -226,7 +243,7 @@ class Directory {
     };
     const restartSoon = debounce(restart);
     const oninput = ({ target }) => {
-      this.find = target.value;
+      this.find = target.value.trim();
       restartSoon();
     };
     const onchange = ({ target }) => {
@@ -294,8 +311,8 @@ class Directory {
       return emptyState({ icon: "search", title, action: may("admin:GetHistory") && link });
     }
     if (this.find || this.#cursors.length > 1) {
-      const text =
-        "This compares the beginning of the names in this directory, and is case-sensitive.";
+      const limit = ` With more than ${formatCount(MOST_FOLDED)} of them, it is case-sensitive, unlike “In all directories below”.`;
+      const text = `This compares the beginning of the names in this directory.${this.#sorted?.isFolded ? "" : limit}`;
       return emptyState({ icon: "search", title: "No more names match", text });
     }
     return emptyState({

@@ -31,12 +31,16 @@ export async function listSorted(list, options, order) {
     entries.push(...page.entries);
     [cursor, left] = [page.next, left - limit];
   } while (cursor && left);
+  return { entries: sortEntries(entries, order), isPartial: Boolean(cursor) };
+}
+
+/** Sorts the entries of a listing in place, directories first, and returns them. */
+export function sortEntries(entries, order) {
   if (order === "-name") entries.reverse();
   const [column, sign] = order[0] === "-" ? [order.slice(1), -1] : [order, 1];
   const kind = (entry) => (entry.isDirectory ? 0 : 1);
   // Sorting is stable, so entries that are equal stay in the order of their keys.
-  entries.sort((a, b) => kind(a) - kind(b) || sign * ((a[column] ?? 0) - (b[column] ?? 0)));
-  return { entries, isPartial: Boolean(cursor) };
+  return entries.sort((a, b) => kind(a) - kind(b) || sign * ((a[column] ?? 0) - (b[column] ?? 0)));
 }
 
 /** Returns the options of a table's column whose title sorts by it, by calling `onSort(order)`. */

@@ -2,6 +2,7 @@
 
 import { api } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
+import { foldText } from "../../lib/format.js";
 import { href, navigate, refresh } from "../../lib/router.js";
 import { may } from "../../lib/session.js";
 import { button } from "../../ui/button.js";
@@ -33,8 +34,7 @@ export async function render({ query, signal }) {
     pageHeader({
       title: "Settings",
       description,
-      actions:
-        current !== VIEWS[0] && button("Check again", { icon: "refresh", onclick: refresh }),
+      actions: current !== VIEWS[0] && button("Check again", { icon: "refresh", onclick: refresh }),
     }),
     offered.length > 1 &&
       tabs(
@@ -72,7 +72,7 @@ async function settings(signal, chosen) {
 
 function sections(node, nodes, { text, changed }) {
   const matches = (setting) =>
-    `${setting.name} ${setting.description}`.toLowerCase().includes(text.toLowerCase()) &&
+    foldText(`${setting.name} ${setting.description}`).includes(foldText(text)) &&
     !(changed && setting.value === setting.default);
   const groups = Map.groupBy(
     node.settings.filter(matches),
