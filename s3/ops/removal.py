@@ -26,8 +26,9 @@ async def remove_with_effect(
     version_id: bytes | None,
 ) -> Removal:
     """Deletes like `remove`, and raises its errors."""
-    inserts_marker = version_id is None and bucket.versioning is not Versioning.UNVERSIONED
-    if inserts_marker and not expect:
+    # While versioning is suspended, a marker may replace an old version, and so always counts as a deletion.
+    only_adds_marker = version_id is None and bucket.versioning is Versioning.ENABLED
+    if only_adds_marker and not expect:
         # Even a key without an object gets a marker, so only a condition shows whether it has had one.
         with suppress(PreconditionError):
             marker = await remove(context, request, bucket, key, (Present(),), None)

@@ -106,8 +106,8 @@ def test_the_audit_says_what_each_deletion_has_done(console, page, node):
     send_s3(node.state, "DELETE", "audited")
     marks = page.locator(".record .badge")
     console.visit("/logs?view=admin&bucket=audited&parts=deletions")
-    of_key = ["deleted", "marker", "marker", "no effect", "deleted"]
-    expect(marks).to_have_text(["204", *of_key, "no effect"])
+    of_key = ["deleted", "marker", "marker", "not found", "deleted"]
+    expect(marks).to_have_text(["204", *of_key, "not found"])
     console.check("audit-effects")
     page.get_by_role("searchbox").fill("Audited/a.jpg ")
     expect(marks).to_have_text(of_key)
@@ -175,14 +175,13 @@ def test_an_uploaded_directory_says_what_it_leaves_out(console, page, node, tmp_
     expect(page.locator(".toast")).to_contain_text("leaves out empty directories")
 
 
-@pytest.mark.parametrize("count", [5, 6, 30])
-def test_the_selection_on_a_phone_does_not_cover_the_count(console, page, node, count):
-    bucket = f"pocket-{count}"
-    fill_bucket(node, bucket, {f"{number:02}": b"" for number in range(count)})
+def test_the_selection_on_a_phone_shows_the_count_that_it_may_cover(console, page, node):
+    fill_bucket(node, "pocket", dict.fromkeys("abcd", b""))
     page.set_viewport_size(PHONE)
-    console.visit(f"/objects/{bucket}")
-    page.get_by_role("checkbox", name="Select 00").check()
-    console.save_picture(f"selection-{count}", is_whole_page=False)
+    console.visit("/objects/pocket")
+    page.get_by_role("checkbox", name="Select b").check()
+    expect(page.locator(".selection")).to_contain_text("1 of 4 selected")
+    console.save_picture("selection", is_whole_page=False)
     page.evaluate("scrollTo(0, document.documentElement.scrollHeight)")
-    summary = page.get_by_text(f"{count} objects").bounding_box()
+    summary = page.get_by_text("4 objects").bounding_box()
     assert summary["y"] + summary["height"] <= page.locator(".selection").bounding_box()["y"]

@@ -18,7 +18,7 @@ const LEVEL_TONES = { debug: "neutral", info: "neutral", warning: "warning", err
 const EFFECTS = {
   deleted: { tone: "info", mark: "deleted" },
   "marker-removed": { tone: "ok", mark: "marker", note: "a delete marker was removed" },
-  "not-found": { tone: "neutral", mark: "no effect", note: "there was nothing to delete" },
+  "not-found": { tone: "neutral", mark: "not found", note: "there was nothing to delete" },
 };
 
 /** Returns a list of records. Each is a button that shows all its fields. */

@@ -443,7 +443,11 @@ class Directory {
     this.#selection.hidden = !chosen.length;
     fill(
       this.#selection,
-      h("strong", { role: "status" }, `${formatCount(chosen.length)} selected`),
+      h(
+        "strong",
+        { role: "status" },
+        `${formatCount(chosen.length)} of ${formatCount(entries.length)} selected`,
+      ),
       button("Download as ZIP", { icon: "download", kind: "small", onclick: download }),
       relocate("Move", "move"),
       relocate("Copy", "copy"),
