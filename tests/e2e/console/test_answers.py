@@ -2,6 +2,7 @@
 
 import json
 import re
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from playwright.sync_api import expect
@@ -9,6 +10,8 @@ from playwright.sync_api import expect
 from cli.client import send_request
 from cli.s3_client import send_s3
 from cluster.admin.api import groups, iam
+from cluster.admin.api.feed import LostRecord
+from cluster.admin.api.history import GetHistory
 from tests.e2e.console.steps import (
     VERSIONING,
     choose,
@@ -19,6 +22,7 @@ from tests.e2e.console.steps import (
 )
 from tests.support.console.driver import PHONE
 from tests.support.e2e.commands import text_output
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -104,7 +108,7 @@ def test_the_audit_says_what_each_deletion_has_done(console, page, node):
         version = {"versionId": answer.headers["x-amz-version-id"]}
         send_s3(node.state, "DELETE", "audited", "a.jpg", query=version)
     send_s3(node.state, "DELETE", "audited")
-    marks = page.locator(".record .badge")
+    marks = page.locator(".record .badge").filter(has_not_text="lost")
     console.visit("/logs?view=admin&bucket=audited&parts=deletions")
     of_key = ["deleted", "marker", "marker", "not found", "deleted"]
     expect(marks).to_have_text(["204", *of_key, "not found"])
@@ -185,3 +189,18 @@ def test_the_selection_on_a_phone_shows_the_count_that_it_may_cover(console, pag
     page.evaluate("scrollTo(0, document.documentElement.scrollHeight)")
     summary = page.get_by_text("4 objects").bounding_box()
     assert summary["y"] + summary["height"] <= page.locator(".selection").bounding_box()["y"]
+
+
+def test_the_audit_shows_a_crash_in_a_search_that_ends_before_the_restart(console, node):
+    fill_bucket(node, "crashed", {"a": b""})
+    before = datetime.now(UTC) - timedelta(seconds=1)
+    send_s3(node.state, "DELETE", "crashed", "a")
+    node.kill()
+    killed = datetime.now(UTC)
+    node.start()
+    search = GetHistory(bucket="crashed", since=before, until=killed)
+    block_until(lambda: LostRecord in map(type, send_request(node.state, search).records))
+    console.sign_in(node)
+    console.visit("/logs?view=admin&bucket=crashed")
+    expect(console.page.get_by_text("Matching records may be missing between")).to_have_count(1)
+    console.check("audit-gap")

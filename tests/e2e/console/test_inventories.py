@@ -1,5 +1,7 @@
 """A dialog lists what it will delete, move or replace, and takes nothing else."""
 
+import base64
+import hashlib
 import random
 from concurrent.futures import ThreadPoolExecutor
 
@@ -234,3 +236,26 @@ def test_an_object_is_not_its_own_copy_under_another_spelling_of_its_bucket(cons
         expect(page.get_by_role("alert")).not_to_be_empty()
         assert contents(node, "itself") == {"a": b"1"}
         submit(console, "Cancel")
+
+
+def test_a_deletion_takes_an_undecryptable_object_and_revives_no_locked_one(console, page, node):
+    key = bytes(32)
+    customer = "x-amz-server-side-encryption-customer"
+    secret = {
+        f"{customer}-algorithm": "AES256",
+        f"{customer}-key": base64.b64encode(key).decode(),
+        f"{customer}-key-md5": base64.b64encode(hashlib.md5(key).digest()).decode(),
+    }
+    send_s3(node.state, "PUT", "guarded", headers={"x-amz-bucket-object-lock-enabled": "true"})
+    fill_bucket(node, "guarded", {"d/secret": b"1"}, **secret)
+    fill_bucket(node, "guarded", {"d/held": b"2"}, **{"x-amz-object-lock-legal-hold": "ON"})
+    console.visit("/objects/guarded")
+    choose(page, "d", "Delete")
+    submit(console, "Delete")
+    assert contents(node, "guarded") == {}
+    console.visit("/objects/guarded?deleted=1")
+    choose(page, "d", "Delete")
+    page.get_by_label("Delete all versions").check()
+    console.press("Delete")
+    expect(page.get_by_role("alert")).to_contain_text("2 versions could not be deleted. d/held")
+    assert contents(node, "guarded") == {}

@@ -34,7 +34,7 @@ const conjunction = new Intl.ListFormat("en-GB");
 export class Removal {
   element = h("div.stack", { hidden: true });
   #deleted = new Set(); // the entries, in all runs
-  #refused = { count: 0, first: null }; // in the last run
+  #refused = null; // in the last run: the `count`, the `first` reason, and the `keys`
   #withVersions = false;
 
   /** `onChange` is that of the inventory. */
@@ -69,16 +69,12 @@ export class Removal {
   async run(signal) {
     const left = this.inventory.entries.filter((entry) => !this.#deleted.has(entry));
     const withVersions = this.#withVersions;
-    // Conditions apply to the current version, which "null" becomes when the others are gone.
-    const { named = [], nulls = [] } = Object.groupBy(left, ({ versionId }) =>
-      versionId === "null" ? "nulls" : "named",
-    );
-    this.#refused = { count: 0, first: null };
+    this.#refused = { count: 0, first: null, keys: new Set() };
     this.element.hidden = false;
     beginUnfinished(`A deletion in ${this.bucket} has stopped halfway. Delete the rest again.`);
     try {
       const check = withVersions ? null : await nullVersionCheck(this.bucket, signal);
-      for (const batch of [...batches(named), ...batches(nulls)]) {
+      for (const batch of inSafeOrder(left).flatMap((round) => [...batches(round)])) {
         const progress = h("p.muted", `Deleted ${this.summary} so far.`);
         fill(this.element, meter(null, { label: "Deleting" }), progress);
         await this.#delete(check ? await this.#passing(batch, check) : batch, signal);
@@ -93,9 +89,16 @@ export class Removal {
   }
 
   async #delete(entries, signal) {
-    const { single = [], batch = [] } = Object.groupBy(entries, (entry) =>
-      fitsBatch(entry) ? "batch" : "single",
-    );
+    const {
+      kept = [],
+      single = [],
+      batch = [],
+    } = Object.groupBy(entries, (entry) => {
+      if (entry.isLatest && this.#refused.keys.has(entry.key)) return "kept";
+      return fitsBatch(entry) ? "batch" : "single";
+    });
+    for (const entry of kept)
+      this.#note(entry, { message: "An older version would take its place." });
     for (const entry of single) this.#note(entry, await deleteSingle(this.bucket, entry, signal));
     if (!batch.length) return;
     const errors = await deleteBatch(this.bucket, batch, signal);
@@ -126,9 +129,24 @@ export class Removal {
       this.#deleted.add(entry);
     } else {
       this.#refused.count++;
+      this.#refused.keys.add(entry.key);
       this.#refused.first ??= `${keyLabel(entry.key)}: ${explain(entry, error)}`;
     }
   }
+}
+
+// The newest version of a key goes after the older ones, so that none of those becomes current. The
+// version "null" is an exception, because its conditions apply only once it is current.
+function inSafeOrder(entries) {
+  const {
+    older = [],
+    newest = [],
+    nulls = [],
+  } = Object.groupBy(entries, ({ versionId, isLatest }) => {
+    if (versionId === "null") return "nulls";
+    return isLatest ? "newest" : "older";
+  });
+  return [older, newest, nulls];
 }
 
 function* batches(entries) {
