@@ -51,7 +51,7 @@ _POLL_SECONDS = 0.01
 
 
 class RecoveredFromCopy(msgspec.Struct, frozen=True):
-    """Event: the store was restored from a file copy that was made while it ran."""
+    """Event: the store was restored from a file copy that was made while it ran, or looks as if it was."""
 
     as_of_ms: int  # the wall time of the state that the copy has
     missing: int  # the versions and parts that cannot be read, because their files are missing
@@ -84,7 +84,7 @@ async def finish_restore(core: Core, slots: DriveSlots) -> RecoveredFromCopy | N
         raise UnavailableError(
             f"the restored copy in {root} cannot be examined: {error}"
         ) from error
-    message = _describe(root, as_of_ms, missing, newer)
+    message = _describe(root, as_of_ms, missing, newer, is_proved=bool(missing or older))
     if older:
         message += (
             f". {older:,} keys have an older version because the copy lacks the data of their latest: "
@@ -208,12 +208,22 @@ def _append(path: Path, lines: Sequence[bytes]) -> None:
         os.fsync(report.fileno())
 
 
-def _describe(root: Path, as_of_ms: int, missing: int, set_aside: int) -> str:
-    """Returns the message for the operator, given the numbers of unreadable versions, and of later files."""
-    text = (
-        f"the store was recovered from a copy that was made while it ran. Changes after {_format_time(as_of_ms)} are "
-        "missing, so access keys that were revoked since then are valid again"
+def _describe(root: Path, as_of_ms: int, missing: int, set_aside: int, *, is_proved: bool) -> str:
+    """Returns the message for the operator, given the numbers of unreadable versions, and of later files.
+
+    Only missing data proves a copy. A restore in place otherwise leaves the same traces as a crash and a `chown -R`.
+    """
+    loss = (
+        f"changes after {_format_time(as_of_ms)} are missing, so access keys that were revoked since then are valid "
+        "again"
     )
+    if is_proved:
+        text = f"the store was recovered from a copy that was made while it ran, and {loss}"
+    else:
+        text = (
+            "the store was not stopped cleanly, and its files were restored, or their owner or mode was set. In the "
+            f"second case, nothing is lost. If they were restored, {loss}"
+        )
     if missing:
         text += (
             f". {missing:,} objects or parts cannot be read because their files are missing: see "
@@ -222,7 +232,7 @@ def _describe(root: Path, as_of_ms: int, missing: int, set_aside: int) -> str:
         )
     if set_aside:
         text += (
-            f". {set_aside:,} files of later objects were moved to {root / 'damaged'}, "
+            f". {set_aside:,} files of unfinished or later uploads were moved to {root / 'damaged'}, "
             "which you can salvage or delete"
         )
     return text

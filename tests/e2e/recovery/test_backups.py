@@ -561,3 +561,15 @@ def test_the_journal_gives_way_to_data_and_returns(tmp_path):
         (drive / "foreign").unlink()
         metrics.has("journal_missing", 0)
         model.check(node)
+
+
+def test_a_crash_and_a_change_of_the_owner_are_not_reported_as_a_loss(node):
+    ask(node, "PUT", "/owned")
+    assert ask(node, "PUT", "/owned/key", bytes(70_000))[0] == 200
+    node.kill()
+    for path in node.root.rglob("*"):
+        os.chown(path, os.geteuid(), os.getegid())
+    node.start()
+    (warning,) = (text for text in node.status()["warnings"] if "restor" in text or "copy" in text)
+    assert "nothing is lost" in warning
+    assert "was recovered" not in warning
