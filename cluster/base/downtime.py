@@ -12,6 +12,7 @@ from cluster.base.clock import MAX_SKEW_MS
 from cluster.base.clock_trust import ORDINARY_DOWNTIME_MS
 
 _MAX_DOWNTIMES = 100
+_REGULAR_DOWNTIME_MS = 35 * 86_400_000  # that of a machine which runs once a month
 
 
 class Downtime(msgspec.Struct, frozen=True):
@@ -61,10 +62,13 @@ class DowntimeDoubt:
     def restore(self, saved: Sequence[Downtime], stopped_ms: int, now_ms: int) -> None:
         """Continues from what `save` returned, which seems to have been `stopped_ms` ago.
 
-        An ordinary downtime counts as waiting time, or a machine that is off every night would fall ever further
-        behind. A longer one does not, so that a second wrong date cannot confirm the first.
+        A regular downtime counts as waiting time, or a machine that runs once a week would fall ever further behind.
+        A longer one counts only as a day, so that a second date that is far ahead cannot confirm the first.
         """
-        saved_at_ms = now_ms - min(max(stopped_ms, 0), ORDINARY_DOWNTIME_MS)
+        waited_ms = max(stopped_ms, 0)
+        if waited_ms > _REGULAR_DOWNTIME_MS:
+            waited_ms = ORDINARY_DOWNTIME_MS
+        saved_at_ms = now_ms - waited_ms
         self._pending = [
             replace(downtime, ends_ms=saved_at_ms + downtime.ends_ms) for downtime in saved
         ]

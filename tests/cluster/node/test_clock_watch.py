@@ -248,6 +248,21 @@ async def test_a_machine_that_is_off_every_night_lags_by_one_night(machine):
         await machine.run(4 * HOUR)
 
 
+@pytest.mark.parametrize("stopped_ms", [160 * HOUR, 31 * DAY])
+async def test_a_machine_that_runs_weekly_or_monthly_lags_by_one_downtime(machine, stopped_ms):
+    for _ in range(12):
+        await machine.start(after_ms=stopped_ms)
+        assert machine.lag_ms == about(stopped_ms)
+        await machine.run(8 * HOUR)
+
+
+async def test_weekly_starts_confirm_a_wrong_date_no_sooner_than_running_would(machine):
+    await machine.start(error_ms=400 * DAY)
+    for _ in range(50):
+        await machine.start(after_ms=7 * DAY, error_ms=400 * DAY)
+        assert machine.lag_ms >= 0
+
+
 async def test_a_clock_that_is_set_back_into_a_downtime_has_jumped_back(machine):
     await machine.start(after_ms=60 * DAY)
     await machine.set_clock(-DAY)
