@@ -6,6 +6,7 @@ the descriptor of that directory. All this ends with the process, so nothing is 
 
 import os
 import re
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -25,14 +26,16 @@ class RunningNode(NamedTuple):
     state: Path  # as the node sees it
     user: int
     pid: int
-    handle: Path  # the link in /proc to its state directory
+    # The links in /proc to its state directory, and to any that a mount has hidden.
+    handles: tuple[Path, ...]
 
     def is_reachable(self) -> bool:
         """Returns whether `state` leads to the node's directory, which it need not for a node in a container."""
-        try:
-            return self.state.samefile(self.handle)
-        except OSError:
-            return False
+        for handle in self.handles:
+            with suppress(OSError):
+                if self.state.samefile(handle):
+                    return True
+        return False
 
 
 def mark_as_node(state: Path) -> None:
@@ -48,16 +51,18 @@ def list_running_nodes() -> list[RunningNode]:
     nodes: dict[tuple[Path, int, Path], RunningNode] = {}
     for process in sorted(list_matching(_PROCESSES, "[0-9]*"), key=lambda entry: int(entry.name)):
         with suppress(OSError):  # the process has ended, or is another user's
-            node = _inspect(process)
-            if node is not None and node.state.is_relative_to(root):
+            for node in _inspect(process):
                 # A node that has just forked counts once, but equal paths in two containers count twice.
-                nodes.setdefault((node.state, node.user, (process / "ns/mnt").readlink()), node)
-    return sorted(nodes.values())
+                key = node.state, node.user, (process / "ns/mnt").readlink()
+                first = nodes.get(key, node._replace(handles=()))
+                nodes[key] = first._replace(handles=first.handles + node.handles)
+    return sorted(node for node in nodes.values() if node.state.is_relative_to(root))
 
 
-def _inspect(process: Path) -> RunningNode | None:
+def _inspect(process: Path) -> Iterator[RunningNode]:
+    """Yields a node for each mark of a process."""
     if (process / "comm").read_bytes().rstrip() != _PROCESS_NAME:
-        return None
+        return
     user = process.stat().st_uid
     for link in (process / "fd").iterdir():
         with suppress(FileNotFoundError):  # the descriptor has been closed
@@ -65,5 +70,4 @@ def _inspect(process: Path) -> RunningNode | None:
             # Anyone can pass a mark to a set-user-ID program, but the mark still belongs to its maker.
             if mark and link.stat().st_uid == user:
                 handle = link.with_name(mark[1])
-                return RunningNode(handle.readlink(), user, int(process.name), handle)
-    return None
+                yield RunningNode(handle.readlink(), user, int(process.name), (handle,))

@@ -37,6 +37,7 @@ from cli.serve.runtime import (
     waiting_tasks,
 )
 from cli.serve.shared_state import SharedState
+from cli.serve.state_watch import StateWatch
 from cli.serve.systemd import ServiceManager
 from cluster.admin.handlers.settings import settings_operation
 from cluster.admin.index_renewal import IndexRenewal
@@ -49,6 +50,7 @@ from cluster.base.listening import adopt_listeners, bound_port, listener_url, op
 from cluster.base.lookups import install_resolver
 from cluster.base.private_socket import remove_private_socket
 from cluster.base.supervision import keep_all_running
+from cluster.base.wakeups import wait_for_any
 from cluster.drives.drive import DriveStatus
 from cluster.node.health import NodeHealth
 from cluster.node.join.admission import StartOptions
@@ -156,6 +158,7 @@ class _Running:
         self._gateways: GatewayPool | None = None
         self._admin_listener: AdminListener | None = None
         self._appliers: list[DeclarationApplier] = []
+        self._socket_servers: list[HttpServer] = []  # one for each directory; see StateWatch
         self._creating: list[trio.CancelScope] = []  # see `_create_entry`
         self._is_stopping = trio.Event()
         self._is_imported = trio.Event()  # set when no import keeps the clients waiting
@@ -219,6 +222,7 @@ class _Running:
     async def run(self, options: StartOptions) -> None:
         """Opens the node, and serves S3 clients and operators until the node is stopped."""
         config = self._config
+        state_watch = await self._runtime.offload(functools.partial(StateWatch, self._state))
         # The certificate is loaded first, so that a mistake is reported before any drive is formatted.
         self._certificate = load_certificate(config, self._runtime)
         _import_optional_parts(config)
@@ -246,7 +250,7 @@ class _Running:
                 background.start_soon(
                     keep_all_running, self._list_services(node, config), self._emit
                 )
-                await self._serve(node, background)
+                await self._serve(node, background, state_watch)
                 background.cancel_scope.cancel()
         # The next start replaces what cannot be removed.
         with suppress(OSError):
@@ -284,7 +288,7 @@ class _Running:
                 "then run `storectl node remove-minio-files`"
             )
 
-    async def _serve(self, node: Node, background: trio.Nursery) -> None:
+    async def _serve(self, node: Node, background: trio.Nursery, state_watch: StateWatch) -> None:
         """Serves clients and operators until the signal, and then until the requests in flight are answered."""
         early = adopt_listeners(self._launch.s3_sockets)
         listeners = early or await _open_port(self._config.address, "node.listen")
@@ -297,12 +301,9 @@ class _Running:
         if volume_import is not None:
             node.import_status = self._stage = IMPORTING
         s3 = front_end.delegated.with_refusal(lambda: node.import_status)
-        admin = self._admin_server(admin_socket.AdminHandler(self._operations, service.execute, s3))
+        handler = admin_socket.AdminHandler(self._operations, service.execute, s3)
         async with front_end.running_extensions(), trio.open_nursery() as nursery:
-
-            async def open_socket() -> None:
-                await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
-
+            open_socket = functools.partial(self._open_socket, handler, nursery)
             await self._create_entry(SOCKET, open_socket, nursery)
             admin_url = await self._start_admin_listener(service, s3, nursery)
             is_open = trio.Event()
@@ -332,13 +333,28 @@ class _Running:
                 listener.socket.close()
             tune_garbage_collector()
             nursery.start_soon(self._greet, node, admin_url)
-            await self._is_stopping.wait()
-            await self._drain(node, admin)
 
-    async def _drain(self, node: Node, admin: HttpServer) -> None:
+            async def serve_operators() -> None:
+                await open_socket()
+                await self._publish_endpoint(admin_url, nursery)
+
+            follow = functools.partial(
+                state_watch.run, node.layout.cluster, node.core.me, serve_operators
+            )
+            await wait_for_any(self._is_stopping.wait, follow)
+            await self._drain(node)
+
+    async def _open_socket(self, handler: admin_socket.AdminHandler, nursery: trio.Nursery) -> None:
+        """Serves operators at a new socket in the state directory. Raises OSError or ConfigError."""
+        listener = await admin_socket.listen(self._state)
+        server = self._admin_server(handler)
+        self._socket_servers.append(server)
+        await nursery.start(server.serve, [listener])
+
+    async def _drain(self, node: Node) -> None:
         for scope in self._creating:
             scope.cancel()
-        servers = (admin, self._admin_listener, self._front_end, self._gateways)
+        servers = (*self._socket_servers, self._admin_listener, self._front_end, self._gateways)
         for component in (*self._appliers, *servers):
             if component is not None:
                 component.stop()
@@ -488,9 +504,18 @@ class _Running:
         await was_tried.wait()
 
     async def _publish_endpoint(self, admin_url: str | None, nursery: trio.Nursery) -> None:
-        process = os.getpid() if self._supervisor is None else os.getppid()
-        write = functools.partial(_write_endpoint, self._state, self._s3_url, admin_url, process)
+        write = functools.partial(self._write_endpoint, admin_url)
         await self._create_entry(ENDPOINT_FILE, lambda: self._runtime.offload(write), nursery)
+
+    def _write_endpoint(self, admin_url: str | None) -> None:
+        """Writes the file from which programs learn the node's addresses. Blocking."""
+        fields = {
+            "s3": self._s3_url,
+            "admin": str(self._state / SOCKET),
+            "admin_url": admin_url,
+            "pid": os.getpid() if self._supervisor is None else os.getppid(),
+        }
+        write_mirrored(self._state / ENDPOINT_FILE, json.dumps(fields).encode() + b"\n")
 
     def _announce(self, node: Node, admin_url: str | None) -> None:
         self._stage = "stopping" if self._is_stopping.is_set() else ""
@@ -593,9 +618,3 @@ def _expirer(config: Config, node: Node, runtime: SystemRuntime) -> Expirer:
         emit=runtime.emit,
         rng=random.Random(runtime.rng.getrandbits(64)),  # noqa: S311 - spreads work, no secrets
     )
-
-
-def _write_endpoint(state: Path, s3_url: str, admin_url: str | None, process: int) -> None:
-    """Atomically writes STATE/endpoint.json. `process` is the node's main process id."""
-    fields = {"s3": s3_url, "admin": str(state / SOCKET), "admin_url": admin_url, "pid": process}
-    write_mirrored(state / ENDPOINT_FILE, json.dumps(fields).encode() + b"\n")

@@ -67,7 +67,7 @@ class StateDirectoryLost(msgspec.Struct, frozen=True):
     """Event: the state directory was empty, and the spare record has led the node to its other drives."""
 
     path: str
-    advice: str = "if the disk of this directory is only not mounted, stop the node and mount it"
+    advice: str = "if the disk of this directory is only not mounted, mount it"
 
 
 def find_state_directory(config: Config, paths: Sequence[DriveLocation]) -> Path:
