@@ -7,7 +7,7 @@ from typing import Any, NoReturn
 
 from cli.output.text import escaped
 from cluster.base.errors import ClusterError, ConfigError, UnavailableError
-from cluster.state.durable_files import UNSUPPORTED_ADVICE, is_unsupported
+from cluster.state.durable_files import UNSUPPORTED_ADVICE, is_disk_error, is_unsupported
 
 OK = 0
 FAILED = 1  # the command was understood, but has failed
@@ -17,6 +17,9 @@ UNREACHABLE = 4  # no node answers at that state directory or endpoint
 NOT_FOUND = 5  # the named user, key or object does not exist
 UNAVAILABLE = 6  # the cluster cannot answer now: a quorum is lost, or a required node is down
 FORBIDDEN = 7  # the credential is invalid, or is not allowed the operation
+_DISK_ADVICE = (
+    "Check that the disks of the state directory and of the drives work, and have free space"
+)
 
 
 def fail(message: str, status: int) -> NoReturn:
@@ -50,6 +53,8 @@ def exit_on_error() -> Iterator[None]:
     except* OSError as group:
         if group.subgroup(lambda error: isinstance(error, OSError) and is_unsupported(error)):
             failure = f"{_first_message(group)}. {UNSUPPORTED_ADVICE}", CONFIG
+        elif group.subgroup(lambda error: isinstance(error, OSError) and is_disk_error(error)):
+            failure = f"{_first_message(group)}. {_DISK_ADVICE}", FAILED
         else:
             failure = _first_message(group), FAILED
     # Debian 12's Python wraps an exit from within `except*` in a group, and the process ends with a traceback.

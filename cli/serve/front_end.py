@@ -186,7 +186,9 @@ def _make_context(
     """Returns what the handlers of S3 operations get with each request."""
     default_cors = (extension.default_cors for extension in extensions if extension.default_cors)
     state = StateDirectory(find_state_directory(config, expand_drives(config.drives)))
-    custody = KeyCustody(state, lambda: core.layout, core.vault, runtime)
+    custody = KeyCustody(
+        state, lambda: core.layout, core.vault, runtime, core.key_encryption_keys.has_secrets
+    )
     return Context(
         actions=all_actions(list_s3_operations(extensions)),
         ignores_public_acls=any(extension.ignores_public_acls for extension in extensions),

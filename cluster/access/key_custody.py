@@ -1,6 +1,7 @@
 """Decides whether the master key would outlive the state directory. If not, no object may be encrypted."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
+from functools import partial
 from pathlib import Path
 
 import attrs
@@ -24,25 +25,27 @@ class KeyCustody:
     _layout: Callable[[], Layout]
     _vault: Vault
     _runtime: Runtime
+    _has_secrets: Callable[[], Awaitable[bool]]  # see KeyEncryptionKeys.has_secrets
     # The master key and the epoch for which the check has passed.
     _passed: tuple[bytes, int] | None = attrs.field(default=None, init=False, repr=False)
 
     async def is_key_safe(self) -> bool:
         """Returns whether objects that outlive this state directory could still be decrypted.
 
-        Raises SealedError before the master key is loaded, and OverloadedError.
+        Raises SealedError before the master key is loaded, and UnavailableError.
         """
         layout = self._layout()
         if len(layout.members) > 1:
             return True  # each member has the key
         key = self._vault.key
         if self._passed != (key, layout.epoch):
-            if not await self._runtime.offload(lambda: self._inspect(key, layout.k)):
+            inspect = partial(self._inspect, key, layout.k, has_secrets=await self._has_secrets())
+            if not await self._runtime.offload(inspect):
                 return False
             self._passed = key, layout.epoch
         return True
 
-    def _inspect(self, key: bytes, data_shards: int) -> bool:
+    def _inspect(self, key: bytes, data_shards: int, *, has_secrets: bool) -> bool:
         """Does the check of a single node. Blocking."""
         state = self._state
         try:
@@ -51,7 +54,8 @@ class KeyCustody:
             record = state.read_record()
             if record is None:
                 return False
-            if not record.needs_key_backup:
+            # A full disk may have kept the start from setting `needs_key_backup`.
+            if has_secrets and not record.needs_key_backup:
                 return True
             return do_drives_keep_key(record.drives.values(), state.path, data_shards)
         except ConfigError, OSError:

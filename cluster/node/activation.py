@@ -16,11 +16,12 @@ from cluster.layout.votes import voters_of
 from cluster.node.initial_layout import agree_on_layout
 from cluster.node.join.admission import Admission, forget_admission
 from cluster.node.join.token_uses import add_uses
-from cluster.node.preparation import write_node_record
 from cluster.node.recovery_advice import TwoNodeCluster, warn_of_two_machines
 from cluster.node.restored_copy import finish_restore, wait_for_journal
 from cluster.node.running import RETRY_SECONDS, Node, UnconfirmedStartError
-from cluster.state.directory import StateDirectory
+from cluster.state.directory import NODE_FILE, StateDirectory
+from cluster.state.durable_files import is_disk_error
+from cluster.state.late_writes import write_eventually
 
 _FIRST_RETRY_SECONDS = 0.05
 _REGISTER_SECONDS = 10.0
@@ -82,8 +83,8 @@ class Activation(msgspec.Struct, frozen=True):
         await wait_for_journal(node.slots)
         await node.suspicion.note_drives()
         await node.suspicion.lift_if_cleared()
-        is_key_unused = not await node.core.key_encryption_keys.has_secrets()
-        await self.runtime.offload(partial(self._record_start, is_key_unused=is_key_unused))
+        await self._write_record()
+        await self.runtime.offload(self._mark_started)
         if not self._find_missing():
             await node.slots.note_start()
         node.open_joining()
@@ -121,9 +122,23 @@ class Activation(msgspec.Struct, frozen=True):
             if self.node.waits is None and not self._find_missing():
                 await slots.note_start()
 
-    def _record_start(self, *, is_key_unused: bool) -> None:
-        """Records in the state directory and on the drives that a start has finished. Blocking."""
-        write_node_record(self.node.plan, self.state, self.bootstrap, is_key_unused=is_key_unused)
+    async def _write_record(self) -> None:
+        """Writes the node record. If there is one already, a full or failing disk only delays its update."""
+        node = self.node
+        is_key_unused = not await node.core.key_encryption_keys.has_secrets()
+        write = partial(
+            node.node_drives.write_record, bootstrap=self.bootstrap, is_key_unused=is_key_unused
+        )
+        try:
+            await write()
+        except OSError as error:
+            if not is_disk_error(error) or not await self.runtime.offload(self.state.read_record):
+                raise
+            path = self.state.path / NODE_FILE
+            node.core.detached_tasks.start_soon(write_eventually, path, write, self.runtime.emit)
+
+    def _mark_started(self) -> None:
+        """Records on the drives that a start has finished, and forgets how the node was admitted. Blocking."""
         mark_formed(self.node.plan, self.files)
         forget_admission(self.state)
 

@@ -117,9 +117,9 @@ class NodeDrives:
         """
         is_reused = await self.check_directory(path, replacing)
         drive_id = DriveId(self._runtime.rng.randbytes(16))
-        await self._write_record(adding=path)
+        await self.write_record(adding=path)
         await self._slots.add(path, drive_id, replacing if is_reused else None)
-        await self._write_record()
+        await self.write_record()
         drive = self._slots.by_id[drive_id]
         if not isinstance(drive, LocalDrive):
             raise ConfigError(
@@ -138,7 +138,7 @@ class NodeDrives:
         await remove_shares(roots)  # before the operator is told that the drive has left
         await self._slots.remove(drive)
         await remove_shares(roots)  # a renewal may have run meanwhile
-        await self._write_record()
+        await self.write_record()
 
     async def wait_changed(self) -> None:
         """Waits until the layout changes, or a drive of this node enters or leaves service."""
@@ -157,13 +157,13 @@ class NodeDrives:
             nursery.start_soon(watch, slots)
             nursery.start_soon(watch, agreement)
 
-    async def _write_record(self, adding: Path | None = None) -> None:
-        """Stores the paths of the drives in the state directory. `adding` is about to become a drive."""
+    async def write_record(
+        self, adding: Path | None = None, *, bootstrap: int = 0, is_key_unused: bool = False
+    ) -> None:
+        """Stores the paths of the drives in the state directory. See `write_node_record`."""
         async with self._record_lock:  # an addition and a removal may overlap
-            plan = self._slots.plan
-            await self._runtime.offload(
-                partial(write_node_record, plan, self._state, adding=adding)
-            )
+            write = partial(write_node_record, self._slots.plan, self._state, bootstrap)
+            await self._runtime.offload(partial(write, adding=adding, is_key_unused=is_key_unused))
 
     async def follow_layout(self) -> None:
         """Ends the drives that were given up, and removes retiring ones once they hold nothing. Runs until cancelled.
@@ -187,7 +187,7 @@ class NodeDrives:
 
     async def _finish_removals(self) -> None:
         await self._remove_empty_drives()
-        await self._write_record()
+        await self.write_record()
 
     def _find_empty(self) -> set[DriveId]:
         """Returns this node's retiring drives that hold nothing any more."""

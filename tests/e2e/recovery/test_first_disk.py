@@ -3,18 +3,23 @@
 import contextlib
 import json
 import os
+import re
 import shutil
 import subprocess
 
 import pytest
+from msgspec.structs import replace
 
 from cli import exits
+from cluster.state.directory import StateDirectory
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import free_port
 from tests.support.e2e.forking import ForkedProcess, run_forked
 from tests.support.e2e.identical_nodes import SECRET, identical_nodes, share, wait_for_one_cluster
 from tests.support.e2e.moves import mounted
+from tests.support.e2e.node import running_node
 from tests.support.e2e.short_start import running_in
+from tests.support.tier.processes import ask
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.mounts]
@@ -312,3 +317,47 @@ def test_a_disk_that_is_mounted_at_the_drive_does_not_keep_the_master_key(tmp_pa
         backup = ("cluster", "backup", str(tmp_path / "backup"), "--state", str(volume))
         assert run_forked(backup, {"STORECTL_PASSPHRASE": KEYS[1]}).returncode == exits.OK
         assert put_encrypted(node) == 200
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("workers", ["1", "2"])
+def test_commands_reach_a_node_whose_first_disk_is_mounted_late(tmp_path, environment, workers):
+    environment["STORECTL_NODE_WORKERS"] = workers
+    point = tmp_path / "data"
+    with three_disks(tmp_path) as (first, second, third):
+        start = ("node", "start", str(point), str(second), str(third), "--erasure=2+1")
+        with bound(first, point), running_in(point, start, environment) as node:
+            store_object(node)
+        with contextlib.ExitStack() as mounts, running_in(point, start, environment) as node:
+            assert "kept" in run(node, "bucket", "list")
+            mounts.enter_context(bound(first, point))
+            block_until((first / "storectl-state/endpoint.json").exists, 40)
+            assert "kept" in run(node, "bucket", "list")
+            unnamed = os.environ | {"STORECTL_SEARCH_ROOT": str(point)}
+            assert "kept" in run_forked(("bucket", "list"), unnamed).stdout
+            assert StateDirectory(first / "storectl-state").is_locked
+            assert read_object(node) == BODY
+
+
+@pytest.mark.long
+def test_a_node_serves_although_a_full_volume_keeps_its_record_outdated(tmp_path):
+    with mounted(tmp_path / "state", 4), running_node(tmp_path, drives=1) as node:
+        ask(node, "PUT", "/kept")
+        node.stop()
+        state = StateDirectory(node.state)
+        state.write_record(replace(state.read_record(), needs_key_backup=False))  # as of 2.0
+        filler = node.state / "filler"
+        with contextlib.suppress(OSError), filler.open("wb", buffering=0) as file:
+            while True:
+                file.write(bytes(4096))
+
+        node.start(wait=False)
+        block_until(lambda: "listening" in node.log.read_text() or node.process.poll() is not None)
+        assert node.process.poll() is None, node.log.read_text()
+        endpoint = re.search(r"listening endpoint=(\S+)", node.log.read_text())[1]
+        with contextlib.closing(Client(endpoint, node.access_key, node.secret_key)) as client:
+            assert client.ask("PUT", "/kept/plain", BODY)[0] == 200
+            encrypted = {"x-amz-server-side-encryption": "AES256"}
+            assert client.ask("PUT", "/kept/secret", BODY, headers=encrypted)[0] == 400
+        filler.unlink()
+        block_until(lambda: state.read_record().needs_key_backup)
