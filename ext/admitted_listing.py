@@ -46,7 +46,7 @@ def _s3_caller(context: AdminContext) -> S3Caller:
         ACT_AS_ACCOUNT,
         remote=UNKNOWN_CLIENT if caller.is_relayed else caller.remote,
         is_secure=caller.is_secure,
-        now=context.node.core.runtime.wall_ms() / 1000,
+        now=context.node.core.access_clock.now(),
     )
     return S3Caller(
         identify=identify,

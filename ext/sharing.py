@@ -30,7 +30,7 @@ from s3.policies.language import without_effect
 from s3.policies.public import is_public
 from s3.protocol.names import check_bucket_name, check_key
 from s3.request import DEFAULT_S3_REGION, Identity
-from s3.signatures.sigv4 import presign_query
+from s3.signatures.sigv4 import MAX_EXPIRES_SECONDS, presign_query
 
 _DOT_SEGMENTS = frozenset({".", ".."})
 
@@ -90,7 +90,10 @@ async def _create_link(
     # The secret of this session is dropped here, so it can never sign another request.
     signer = authenticator.derive(parent, seconds=request.seconds)
     assert signer.expires_ms is not None
-    seconds = max(1, min(request.seconds, signer.expires_ms // 1000 - now))
+    # Like its session, the link counts from the latest date that may be right.
+    lag_seconds = core.access_clock.lag_ms() // 1000
+    longest = min(request.seconds + lag_seconds, MAX_EXPIRES_SECONDS)
+    seconds = max(1, min(longest, signer.expires_ms // 1000 - now))
     origin = public_origin(port.config, port.url, request.host)
     path = _path_of(request)
     query = presign_query(

@@ -131,7 +131,7 @@ class DelegatedS3:
         identity = await self._identify(call, caller)
         head = _head_of(call, caller)
         verified = delegated_signature(identity, head)
-        now = self.context.now()
+        now = self.context.access_now()
         facts = RequestFacts(
             identity=identity,
             verified=verified,

@@ -159,7 +159,9 @@ class S3Service:
         self._paths = paths or {}
         self._services = services or {}
         self._hosts = hosts
-        self._sts = None if sessions is None else TokenService(credentials, sessions, context.now)
+        self._sts = None
+        if sessions is not None:
+            self._sts = TokenService(credentials, sessions, context.now, context.access_now)
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
         self._large_settings = LargeSettings()
@@ -381,7 +383,7 @@ class S3Service:
         """Checks an authenticated request as far as that is possible without its bucket, and then attempts it."""
         context = self._context
         limits = self._settings.limits
-        received = context.now()
+        received = context.access_now() if verified.presigned else context.now()
         trace.route = route
         trace.headers = head.headers
         trace.identity = identity
@@ -433,7 +435,7 @@ class S3Service:
             head=authenticated.head,
             region=context.region,
             received=authenticated.received,
-            now=context.now(),
+            now=context.access_now(),
         )
         held = authenticated.trace.buckets
         return RequestAccess(
@@ -533,7 +535,7 @@ class S3Service:
             self._credentials,
             region=settings.region,
             signature_v2=settings.signature_v2,
-            now=self._context.now(),
+            now=self._context.access_now(),
             keeps_raw_metadata=self._context.keeps_raw_metadata,
         )
         stored = await self._run_signed(
@@ -550,7 +552,6 @@ class S3Service:
         Raises S3Error if the signature is invalid.
         """
         settings = self._settings
-        now = self._context.now()
         route = trace.route
         lacks_hash = self._tolerates_missing_hash(sent)
         body_digest = EMPTY_SHA256 if lacks_hash else None
@@ -564,6 +565,8 @@ class S3Service:
                 "InvalidRequest",
                 "Signature Version 2 is turned off here: use AWS4-HMAC-SHA256.",
             )
+        # A signed header is compared with the clock as it is, or a correct step back would lock all clients out.
+        now = self._context.access_now() if signed.presigned else self._context.now()
         credential = await self._credentials.find(signed.access_key, session_token_of(head))
         secret = None if credential is None else credential.secret
         trace.note_claim(signed.access_key, is_known=credential is not None)

@@ -84,11 +84,12 @@ def is_sts_request(head: RequestHead) -> bool:
 
 @attrs.frozen
 class TokenService:
-    """Answers the requests for STS. `now` returns seconds since 1970."""
+    """Answers the requests for STS. For `now` and `access_now`, see Context."""
 
     _credentials: Credentials
     _issuer: SessionIssuer
     _now: Callable[[], float]
+    _access_now: Callable[[], float]
 
     async def answer(self, head: RequestHead, body: RequestBody, trace: RequestTrace) -> Response:
         """Returns the response, which for an error has the format of STS. Raises BodyError."""
@@ -119,7 +120,7 @@ class TokenService:
             raise StsError("AccessDenied", "AssumeRole needs an access key, and not a session", 403)
         session = await self._issuer.assume_role(
             caller,
-            role=_role(head, fields, self._now()),
+            role=_role(head, fields, self._access_now()),
             seconds=_seconds(fields),
             policy=_policy(fields),
         )
@@ -133,7 +134,7 @@ class TokenService:
             raise StsError("MissingParameter", "WebIdentityToken is missing")
         session = await self._issuer.assume_web_identity(
             token,
-            role=_role(head, fields, self._now()),
+            role=_role(head, fields, self._access_now()),
             seconds=_seconds(fields),
             policy=_policy(fields),
         )
@@ -155,7 +156,7 @@ class TokenService:
         session = await self._issuer.assume_ldap_identity(
             username,
             password,
-            role=_role(head, fields, self._now()),
+            role=_role(head, fields, self._access_now()),
             seconds=seconds,
             policy=policy,
         )

@@ -19,6 +19,7 @@ from cluster.access.leases import LeaseSettings
 from cluster.access.passwords import Passwords
 from cluster.access.registries import Registries
 from cluster.access.sessions import Sessions
+from cluster.base.access_clock import AccessClock
 from cluster.base.clock import HybridClock
 from cluster.base.clock_trust import ClockVerdict
 from cluster.base.ids import DriveId, NodeId, PartitionId
@@ -187,6 +188,7 @@ class Coordinator(abc.ABC):
     def _create_access_control(self, background: Background) -> None:
         """Creates the components for the keys, the users and the sessions, which are kept in system registers."""
         runtime = self.runtime
+        self.access_clock = AccessClock(runtime.wall_ms, self.clock_verdict)
         self.vault = Vault()
         self.credentials = AccessKeyLookup(
             registers=self.registers,

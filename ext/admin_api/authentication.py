@@ -34,6 +34,7 @@ class WebAuthenticator:
         """`now` returns seconds since 1970."""
         self._node = service.node
         self._now = now
+        self._access_now = service.node.core.access_clock.now
         self.cookie = SessionCookie(service.node.layout.cluster)
         self.credentials = Authenticator(
             service.node.core, outage_actions=outage_actions(service.operations)
@@ -70,7 +71,7 @@ class WebAuthenticator:
         if credential is None:
             raise AdminError(401, "the token or session is invalid, has expired, or was revoked")
         return describe_caller(
-            head_of(request), credential, None, self._now(), has_quorum=has_quorum
+            head_of(request), credential, None, self._access_now(), has_quorum=has_quorum
         )
 
     async def _verify_signature(self, request: Request, *, without_quorum: bool) -> WebCaller:
@@ -88,7 +89,9 @@ class WebAuthenticator:
         received = request.scope.setdefault(_RECEIVED, self._now())  # a body may take hours
         sigv4.verify(head, signed, secret=secret, region="", now=received)
         assert credential is not None  # `verify` has refused an unknown key
-        return describe_caller(head, credential, signed.payload, self._now(), has_quorum=has_quorum)
+        return describe_caller(
+            head, credential, signed.payload, self._access_now(), has_quorum=has_quorum
+        )
 
     async def _find(
         self,

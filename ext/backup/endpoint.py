@@ -71,7 +71,7 @@ async def _execute(
     if kind is None or head.method != "POST" or not (nonce.isascii() and nonce.isalnum()):
         raise QueryError("InvalidAction", "this is not a request of a backup")
     trace.route = replace(NOWHERE, operation=f"Backup:{kind.__name__}")
-    caller = describe_caller(head, credential, None, site.now()).admin
+    caller = describe_caller(head, credential, None, site.context.access_now()).admin
     if caller.user or caller.kind != "key":
         site.emit(
             AdminCall(action=kind.action(), is_change=kind.is_change(), caller=caller, status=403)

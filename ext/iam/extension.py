@@ -69,7 +69,7 @@ async def _answer(
     trace.route = replace(NOWHERE, operation=f"Iam:{name}")
     if fields.pop("Version", _VERSION) != _VERSION:
         raise QueryError("InvalidParameterValue", f"the Version must be {_VERSION}")
-    caller = describe_caller(head, credential, None, site.now())
+    caller = describe_caller(head, credential, None, site.context.access_now())
     _authorize(site, caller, name, action)
     call = IamCall(site, caller, action, IamParameters(fields, action.parameters.split()))
     return _IAM.respond(name, await action.handler(call) or "", trace)

@@ -68,8 +68,6 @@ class Authenticator:
         self._check_serving = check_serving
         self._outage_actions = tuple(outage_actions)
         self._known: SizedCache[str, NodeCredential] = SizedCache(8 * MIB)  # by access key
-        self._judged_second = 0  # see `_find_lag_ms`
-        self._lag_ms = 0
 
     # -- verifying
 
@@ -354,18 +352,7 @@ class Authenticator:
         """Returns whether there is an expiry, and it has passed by the latest date that may be right."""
         if expires_ms is None:
             return False
-        return expires_ms <= self._core.runtime.wall_ms() + self._find_lag_ms()
-
-    def _find_lag_ms(self) -> int:
-        """Returns how far the clock may be behind.
-
-        A verdict compares the clocks of all nodes, so it is reused until this one shows another second.
-        """
-        second = self._core.runtime.wall_ms() // 1000
-        if second != self._judged_second:
-            self._judged_second = second
-            self._lag_ms = self._core.clock_verdict().lag_ms
-        return self._lag_ms
+        return expires_ms <= self._core.access_clock.now_ms()
 
 
 def check_limit(document: str, actions: Collection[str] = ()) -> str:

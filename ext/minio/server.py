@@ -243,7 +243,7 @@ async def _authorize(
     )
     assert isinstance(credential, NodeCredential)  # `verify` has refused an unknown key
     trace.identity = credential.identity
-    caller = describe_caller(head, credential, signed.payload, site.now())
+    caller = describe_caller(head, credential, signed.payload, site.context.access_now())
     if refusal := caller.refusal_of(operation.needs):
         if operation in MINIO_KEY_OPERATIONS:
             refusal += ". A user manages its own access keys in the console"

@@ -158,7 +158,7 @@ class _WebsiteRequest(msgspec.Struct, frozen=True):
         This answer does not depend on whether the key exists, so it reveals nothing.
         """
         context = self.context
-        now = context.now()
+        now = context.access_now()
         facts = RequestFacts(
             identity=ANONYMOUS,
             verified=UNSIGNED,

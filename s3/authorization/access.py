@@ -196,7 +196,7 @@ class RequestAccess:
         """
         if trio.current_time() < self._fresh_until and identity == self._facts.identity:
             return
-        self._facts = replace(self._facts, identity=identity, now=self._context.now())
+        self._facts = replace(self._facts, identity=identity, now=self._context.access_now())
         self._fresh_until = -math.inf  # if this call is cancelled, the next one must start again
         self._buckets = {name: await self._fetch(name) for name in self._buckets}
         self._versions.clear()

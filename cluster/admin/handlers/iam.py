@@ -113,7 +113,7 @@ def describe_key(
         needs_rotation=not context.node.directory.access_keys.has_secret(key),
         created_ms=key.created_ms,
         expires_ms=key.expires_ms,
-        is_expired=(key.expires_ms or math.inf) <= context.node.directory.editor.runtime.wall_ms(),
+        is_expired=(key.expires_ms or math.inf) <= context.node.core.access_clock.now_ms(),
         policy=key.policy or None,
         is_user_disabled=is_user_disabled,
     )

@@ -124,6 +124,7 @@ class ClusterMember:
                 lambda: self._core.layout.token_salt,
                 shared=self._secret,
                 is_revoked=lambda: self.is_secret_revoked,
+                clock_lag_ms=self._core.access_clock.lag_ms,
             )
             self._opened.set()
         self.join_server.secrets = secrets

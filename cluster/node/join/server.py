@@ -100,13 +100,14 @@ class JoinServer:
         shared: ClusterSecret | None = None,
         is_revoked: Callable[[], bool] = lambda: False,
         forming: bytes = b"",
+        clock_lag_ms: Callable[[], int] = lambda: 0,
     ) -> None:
         """Creates the server.
 
         `admit` returns a layout that contains the joining node, or raises JoinPendingError, JoinError, TokenError or
         ClusterError. `token_salt` returns the salt of the current layout. A node that has the secret `shared` gets a
         token when it asks, unless that secret `is_revoked`. `forming` is the digest of the seeds while the cluster is
-        being formed.
+        being formed. Tokens expire `clock_lag_ms` earlier than by the wall clock; see AccessClock.
         """
         self.secrets = secrets
         self.admit = admit
@@ -115,6 +116,7 @@ class JoinServer:
         self._shared = shared
         self._is_revoked = is_revoked
         self._forming = forming
+        self._clock_lag_ms = clock_lag_ms
 
     def make_token(self, *, uses: int, seconds: float) -> str:
         """Creates a token that admits `uses` nodes within `seconds`."""
@@ -130,7 +132,8 @@ class JoinServer:
     def check_token(self, token: Token, salt: bytes) -> None:
         """Raises TokenError unless the token is valid under a layout with this salt."""
         secrets = self.secrets
-        check_token(token, secrets.cluster, secrets.master_key, salt, self._runtime.wall_ms())
+        now_ms = self._runtime.wall_ms() + self._clock_lag_ms()
+        check_token(token, secrets.cluster, secrets.master_key, salt, now_ms)
 
     async def handle(self, channel: JoinChannel) -> None:
         """Answers one request. Raises StreamBrokenError."""

@@ -101,7 +101,7 @@ class PasswordCheck:
             person = await self._client.run(
                 access,
                 lambda search: search.authenticate(name, password, on_found),
-                now_ms=core.runtime.wall_ms(),
+                now_ms=core.access_clock.now_ms(),
             )
         except DirectoryError:
             # Once the password was sent, the entry's count stands: a server may delay or drop only its refusals.

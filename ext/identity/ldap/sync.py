@@ -156,7 +156,7 @@ class Synchronizer:
         problems = []
         for start in range(0, len(users), _BATCH):
             batch = users[start : start + _BATCH]
-            now = node.core.runtime.wall_ms()
+            now = node.core.access_clock.now_ms()
             work = partial(_refresh_people, batch)
             answers = await self._client.run(access, work, now_ms=now, seconds=_BATCH_SECONDS)
             for user, answer in zip(batch, answers, strict=True):
@@ -182,7 +182,7 @@ class Synchronizer:
         current, problems = await self._client.run(
             access,
             partial(_refresh_groups, [grant.group for grant in known]),
-            now_ms=runtime.wall_ms(),
+            now_ms=node.core.access_clock.now_ms(),
             seconds=_BATCH_SECONDS,
         )
 

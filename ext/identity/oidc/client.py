@@ -6,7 +6,7 @@ many tokens arrive, a process asks a provider for its keys at most once in REFET
 
 import json
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote_plus
 
@@ -49,10 +49,14 @@ class ProviderUnreachable(msgspec.Struct, frozen=True):
 class ProviderClient:
     """The cached keys of a provider. The coroutines raise ProviderError."""
 
-    def __init__(self, provider: Provider, runtime: Runtime) -> None:
-        """Blocks while it loads certificates. Raises ConfigError if those or the given keys are invalid."""
+    def __init__(self, provider: Provider, runtime: Runtime, now: Callable[[], float]) -> None:
+        """Blocks while it loads certificates. Raises ConfigError if those or the given keys are invalid.
+
+        Tokens expire by `now`, which returns seconds since 1970.
+        """
         self.provider = provider
         self._runtime = runtime
+        self._now = now
         self._discovery: Discovery | None = None
         self._keys: Sequence[SigningKey] = ()
         self._fetched_at = -math.inf  # when the last successful attempt ended
@@ -71,7 +75,7 @@ class ProviderClient:
         arrived = trio.current_time()
 
         def verified() -> Mapping[str, Any]:
-            now = self._runtime.wall_ms() / 1000
+            now = self._now()
             issuer = self.provider.issuer
             return verify_id_token(token, self._keys, issuer=issuer, audiences=audiences, now=now)
 

@@ -70,7 +70,7 @@ class WebIdentities:
     def _make_client(self, provider: Provider) -> ProviderClient:
         from ext.identity.oidc.client import ProviderClient  # noqa: PLC0415
 
-        return ProviderClient(provider, self._core.runtime)
+        return ProviderClient(provider, self._core.runtime, self._core.access_clock.now)
 
     async def origin_of(self, provider: Provider, claims: Mapping[str, Any]) -> WebOrigin:
         """Returns the origin for verified claims. Raises NoPolicyError if they give it no policy."""

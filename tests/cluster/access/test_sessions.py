@@ -12,6 +12,7 @@ from cluster.access.passwords import MAX_PENDING_HASHES, Passwords, _hash, _matc
 from cluster.access.records import SIGN_OUTS, UserGroup
 from cluster.access.registers import list_names
 from cluster.access.sessions import Sessions
+from cluster.base.access_clock import AccessClock
 from cluster.base.clock_trust import ClockVerdict
 from cluster.base.errors import ConfigError, ExistsError, OverloadedError, UnavailableError
 from ext.identity.authenticator import SIGN_IN_SECONDS, Authenticator
@@ -38,6 +39,7 @@ def with_sessions(node):
         sessions=Sessions(editor, ClockVerdict),
         clock_verdict=ClockVerdict,
     )
+    core.access_clock = AccessClock(node.runtime.wall_ms, lambda: core.clock_verdict())  # noqa: PLW0108 - tests replace it
     core.auth = Authenticator(core, outage_actions=[STATUS])
     return core
 

@@ -60,7 +60,9 @@ async def issuer(nursery, mock_clock):
         "name": "corp",
         "issuer": issuer.url,
     }
-    issuer.client = ProviderClient(Provider(**settings), ThreadRuntime(events=issuer.events))
+    issuer.client = ProviderClient(
+        Provider(**settings), ThreadRuntime(events=issuer.events), time.time
+    )
     assert await issuer.accepts(OLD)
     return issuer
 
