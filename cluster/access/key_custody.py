@@ -7,6 +7,7 @@ from pathlib import Path
 import attrs
 
 from cluster.base.errors import ConfigError
+from cluster.base.presence import resolve
 from cluster.base.runtime import Runtime
 from cluster.engine.local.file_system.mount_table import find_mount, read_mounts
 from cluster.layout.document import Layout
@@ -75,8 +76,8 @@ def _is_stored_with(drive: DriveLocation, state: Path) -> bool:
     """Returns whether a drive and the state directory are in one directory of `node start DIR...`, on one mount."""
     # A link or a mount may lead either of the two to another disk. Other drives are not touched, as they may hang.
     if _is_beside(drive, state):
-        drive = state.with_name(DEFAULT_DRIVE).resolve()
-    state = state.resolve()
+        drive = resolve(state.with_name(DEFAULT_DRIVE))
+    state = resolve(state)
     if not _is_beside(drive, state):
         return False
     mounts = read_mounts()

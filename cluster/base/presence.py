@@ -70,6 +70,11 @@ def list_matching(directory: Path, pattern: str = "*") -> list[Path]:
         return []
 
 
+def resolve(path: Path) -> Path:
+    """Returns the path without symbolic links. It need not exist. `Path.resolve` takes an unreadable link for none."""
+    return Path(os.path.realpath(path, strict=os.path.ALLOW_MISSING))
+
+
 def may_exist(path: Path) -> bool:
     """Returns False only if the file is known to be absent. It raises no OSError."""
     try:

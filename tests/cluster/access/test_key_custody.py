@@ -29,3 +29,10 @@ FIRST = "/1/storectl-state"
 def test_the_drives_keep_the_key_or_end_with_it(drives, state, data_shards, is_kept):
     locations = [parse_location(drive) for drive in drives.split()]
     assert do_drives_keep_key(locations, Path(state), data_shards) is is_kept
+
+
+def test_a_link_that_cannot_be_followed_does_not_count_as_beside_the_key(tmp_path):
+    drive = tmp_path / "storectl-drive"
+    drive.symlink_to(drive)
+    with pytest.raises(OSError, match="Too many levels"):
+        do_drives_keep_key([drive], tmp_path / "storectl-state", 1)

@@ -392,8 +392,11 @@ def is_s3_port_closed() -> bool:
 
 def are_drives_empty() -> bool:
     """Returns whether no drive of the pod has been formatted. One that cannot be read may have been."""
-    drives = [*Path("/").glob("data"), *Path("/").glob("drives/*")]
     try:
+        top = {entry.name for entry in Path("/").iterdir()}  # `glob` would hide an error
+        drives = list(Path("/drives").iterdir()) if "drives" in top else []
+        if "data" in top:
+            drives.append(Path("/data"))
         names = {entry.name for drive in drives for entry in drive.iterdir()}
     except OSError:
         return False
