@@ -9,7 +9,7 @@ from email.utils import parsedate_to_datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
-from urllib.parse import unquote_plus
+from urllib.parse import quote, unquote_plus, urlencode
 
 import attrs
 
@@ -18,9 +18,10 @@ from cli.mc.client import McClient
 from cli.mc.session import McError
 from cli.s3_client import S3Answer
 from cluster.base.presence import exists, is_dir, is_file, is_symlink
-from s3.remote import RemoteObject
+from s3.remote import RemoteError, RemoteObject
 
 _PIECE_BYTES = 16 << 20  # with 10,000 parts, an object has at most 156 GiB
+_MAX_COPY_BYTES = 5 << 30  # for CopyObject
 _COPIED_HEADERS = (
     "cache-control",
     "content-disposition",
@@ -205,6 +206,40 @@ class ServerLocation:
             with suppress(McError):  # the first error is the one to report
                 run(upload.abort)
             raise
+
+    def tag_header(self) -> dict[str, str]:
+        """Returns the header that gives a copy the tags of the object, which may decide who can read it.
+
+        It always asks, because the headers of an object hide its tags from a caller who may not read them.
+        """
+        try:
+            answer = self.send("GET", query={"tagging": ""}, accept="NotImplemented")
+        except McError as error:
+            if error.code != "AccessDenied":
+                raise
+            raise McError(
+                "a copy without the object's tags could be read by others: allow s3:GetObjectTagging on the source",
+                error.code,
+            ) from error
+        found = answer.xml().iter("Tag") if answer.body else ()
+        tags = {tag.findtext("Key", ""): tag.findtext("Value", "") for tag in found}
+        return {"x-amz-tagging": urlencode(tags, quote_via=quote)} if tags else {}
+
+    def copy_from(self, source: ServerLocation, entry: McEntry) -> None:
+        """Stores a copy of the object that `stat` has described, with its metadata and its tags."""
+        is_same_alias = source.text.partition("/")[0] == self.text.partition("/")[0]
+        if not is_same_alias or entry.size > _MAX_COPY_BYTES:
+            self.write(source.read(entry), {**entry.headers, **source.tag_header()})
+            return
+        headers = {
+            "x-amz-copy-source": quote(f"{source.bucket}/{source.key}"),
+            "x-amz-copy-source-if-match": f'"{entry.etag}"',
+        }
+        result = self.send("PUT", headers=headers).body
+        try:  # a slow copy can fail after its status
+            self.client.remote.parse(result, "CopyObjectResult")
+        except RemoteError as error:
+            raise McError(str(error), error.code) from error
 
     def _list_keys(self, query: dict[str, str]) -> Iterator[McEntry]:
         query |= {"list-type": "2", "encoding-type": "url", "prefix": self.key}

@@ -183,7 +183,10 @@ def _pair_up(source: McLocation, target: McLocation) -> Iterator[tuple[McLocatio
 
 def _copy_one(source: McLocation, target: McLocation) -> None:
     entry = _require(source)
-    target.write(source.read(entry), entry.headers or _guess_type(entry.name))
+    if isinstance(source, ServerLocation) and isinstance(target, ServerLocation):
+        target.copy_from(source, entry)
+    else:
+        target.write(source.read(entry), _guess_type(entry.name))
     say(
         f"`{source.text}` -> `{target.text}`",
         source=source.text,

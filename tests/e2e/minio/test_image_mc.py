@@ -6,6 +6,7 @@ import re
 import shlex
 import subprocess
 import sys
+from itertools import product
 from pathlib import Path
 
 import click
@@ -15,6 +16,8 @@ from click.testing import CliRunner
 
 from cli.main import main
 from cli.mc.main import _EQUIVALENTS, run_mc
+from cli.s3_client import send_s3
+from tests.support.identity.clients import allowing
 from ext.minio.anonymous import ANONYMOUS_MODES, with_anonymous_mode
 from tests.support.checkout import ROOT
 from tests.support.e2e.short_start import running_in
@@ -94,12 +97,82 @@ def test_a_job_with_old_command_names_grants_exactly_its_access(node, monkeypatc
     assert mc("anonymous get-json old/site") == "{}\n"
 
 
-def test_a_large_object_is_copied_in_parts():
+def add_alias(node, name, access_key, secret_key):
+    mc(shlex.join(["alias", "set", name, node.endpoint, access_key, secret_key]))
+
+
+def tagging(node, method, path, body=b""):
+    _, bucket, key = path.split("/", 2)
+    return send_s3(node.directory, method, bucket, key, query={"tagging": ""}, body=body)
+
+
+def tag(node, path):
+    tags = "<Tag><Key>class</Key><Value>top secret+é=/</Value></Tag>"
+    tagging(node, "PUT", path, f"<Tagging><TagSet>{tags}</TagSet></Tagging>".encode())
+    return {"class": "top secret+é=/"}
+
+
+def tags_of(node, path):
+    found = tagging(node, "GET", path).xml().iter("Tag")
+    return {one.findtext("Key"): one.findtext("Value") for one in found}
+
+
+def test_copies_keep_their_tags(node):
+    mc("mb local/tagged")
+    mc("pipe 'local/tagged/from/a b+?.png'", "text")
+    tags = tag(node, "/tagged/from/a b+?.png")
+    add_alias(node, "other", *KEYS)
+    for number, (command, alias) in enumerate(product(["cp -r", "mirror"], ["local", "other"])):
+        mc(f"{command} local/tagged/from/ {alias}/tagged/{number}/")
+        assert tags_of(node, f"/tagged/{number}/a b+?.png") == tags
+        assert "image/png" in mc(f"stat 'local/tagged/{number}/a b+?.png'")
+
+
+def test_a_caller_who_cannot_see_the_tags_makes_no_copy_without_them(node):
+    mc("mb local/hidden")
+    for name in "plain", "tagged":
+        mc(f"pipe local/hidden/{name}", "text")
+    tag(node, "/hidden/tagged")
+    Path("policy").write_text(allowing(["s3:GetObject", "s3:PutObject"], "arn:aws:s3:::hidden/*"))
+    mc("admin policy create local untagged policy")
+    mc("admin user add local copier the-secret")
+    mc("admin policy attach local untagged --user copier")
+    add_alias(node, "narrow", "copier", "the-secret")
+    mc("cp narrow/hidden/plain narrow/hidden/plain-copy")
+    assert "AccessDenied" in mc("cp narrow/hidden/tagged narrow/hidden/copy", status=1)
+    assert "s3:GetObjectTagging" in mc("cp narrow/hidden/tagged local/hidden/copy", status=1)
+    mc("stat local/hidden/copy", status=1)
+    mc("cp narrow/hidden/tagged .")
+
+
+def test_keys_stay_text(node):
+    key = "a\x1b[2J\x9b\u202e\n\r\x07\u3000b"
+    shown = r"a\x1b[2J\x9b\u202e\n\r\x07" + "\u3000b"
+    mc("mb local/text")
+    path = shlex.quote(f"local/text/{key}")
+    for line in (
+        f"pipe {path}",
+        "ls local/text",
+        "find local/text",
+        f"stat {path}",
+        "cp -r local/text/ .",
+    ):
+        assert shown in mc(line)
+    assert json.loads(mc("ls --json local/text"))["key"] == key
+    assert shown in mc("rm -r --force local/text")
+    assert shown in mc(f"stat {path}", status=1)
+
+
+def test_a_large_object_is_copied_in_parts(node):
     Path("a.png").write_bytes(body := os.urandom((16 << 20) + 1))
-    for line in ("mb local/large", "cp a.png local/large", "cp local/large/a.png local/large/b"):
+    for line in ("mb local/large", "cp a.png local/large"):
         mc(line)
+    tags = tag(node, "/large/a.png")
+    add_alias(node, "other", *KEYS)
+    mc("cp local/large/a.png other/large/b")
     found = json.loads(mc("stat --json local/large/b"))
     assert (found["etag"][-2:], found["metadata"]) == ("-2", {"Content-Type": "image/png"})
+    assert tags_of(node, "/large/b") == tags
     mc("cp local/large/b .")
     assert Path("b").read_bytes() == body
 
