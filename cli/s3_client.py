@@ -10,6 +10,7 @@ from cli import exits
 from cli.client import describe_silence, exchange, exit_status_of
 from cli.exits import fail
 from cli.target import announce_found_node
+from cluster.base.echoed_keys import make_parseable
 
 
 class S3Refusal(Exception):  # noqa: N818 - S3Error is the server's class
@@ -31,7 +32,7 @@ class S3Answer(NamedTuple):
     def xml(self) -> ET.Element:
         """Parses the body, and removes the namespace from its tags. Raises OSError if it is malformed."""
         try:
-            root = ET.fromstring(self.body)  # noqa: S314 - it comes from the node
+            root = ET.fromstring(make_parseable(self.body))  # noqa: S314 - it comes from the node
         except ET.ParseError as error:
             raise OSError(f"the response is not XML: {error}") from error
         for element in root.iter():

@@ -18,6 +18,7 @@ import httpcore2
 import msgspec
 import trio
 
+from cluster.base.echoed_keys import make_parseable
 from cluster.base.timeouts import fail_after_waiting
 from cluster.base.tls_client import describe_failure, trust_authorities
 from s3.errors import S3Error
@@ -185,7 +186,7 @@ class RemoteS3:
     def parse(self, body: bytes, root: str | None = None) -> Element:
         """Parses the body of a successful response. Raises RemoteError, also if the document is an error."""
         try:
-            parsed = parse_xml(body.lstrip(), None)
+            parsed = parse_xml(make_parseable(body.lstrip()), None)
         except S3Error:
             parsed = None
         if parsed is not None and parsed.name == "Error":  # a slow operation fails after its status
@@ -279,7 +280,7 @@ class RemoteS3:
 
     def _error(self, status: int, body: bytes) -> RemoteError:
         try:
-            error = parse_xml(body, "Error")
+            error = parse_xml(make_parseable(body), "Error")
         except S3Error:
             with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
                 admin_error = msgspec.json.decode(body, type=_AdminError)
