@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
-from cli.output.text import escaped
+from cli.output.text import print_line
 from cluster.base.errors import ClusterError, ConfigError, UnavailableError
 from cluster.state.durable_files import UNSUPPORTED_ADVICE, is_disk_error, is_unsupported
 
@@ -23,9 +23,8 @@ _DISK_ADVICE = (
 
 
 def fail(message: str, status: int) -> NoReturn:
-    """Ends the command with a message, in which control characters other than line feeds are escaped."""
-    lines = "\n".join(map(escaped, message.split("\n")))
-    print(f"storectl: {lines}", file=sys.stderr)
+    """Ends the command with a message, in which control characters are escaped."""
+    print_line(f"storectl: {message}", file=sys.stderr)
     sys.exit(status)
 
 

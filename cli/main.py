@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 import click
 
 from cli.exits import CONFIG, FAILED, fail
+from cli.output.text import escaped
 from cli.target import remote_options
 from cluster.base.version import __version__
 from storectl._private import describe_load_error
@@ -174,6 +175,12 @@ class _Sections(click.Group):
         """Runs a command, and reports an error of the operating system without a traceback."""
         try:
             return super().invoke(ctx)
+        except click.exceptions.NoArgsIsHelpError:
+            raise
+        except click.UsageError as error:  # it may repeat an argument
+            if error.message.isprintable():
+                raise
+            raise click.UsageError(escaped(error.format_message()), error.ctx) from error
         except BrokenPipeError:
             raise  # click ends quietly
         except OSError as error:

@@ -7,6 +7,7 @@ is None if it addresses a remote node.
 
 import os
 import shlex
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -19,7 +20,7 @@ from msgspec.structs import replace
 from cli import exits
 from cli.exits import fail
 from cli.local_nodes import list_running_nodes
-from cli.output.text import escaped
+from cli.output.text import print_line
 from cluster.base.errors import ConfigError
 from cluster.base.presence import exists, is_visible
 
@@ -116,7 +117,7 @@ def announce_found_node() -> None:
     """Says on standard error which node the running command is about to change, unless the user has named it."""
     context = click.get_current_context(silent=True)
     if context is not None and (state := context.meta.pop(_FOUND, None)):
-        click.echo(f"This concerns the store of the node at {escaped(str(state))}.", err=True)
+        print_line(f"This concerns the store of the node at {state}.", file=sys.stderr)
 
 
 def address_arguments(state: Path | None) -> list[str]:
@@ -135,12 +136,12 @@ def fail_without_node(ending: str) -> NoReturn:
 
 
 def describe_running_nodes() -> str:
-    """Returns the lines to append to an error message that list the nodes of this machine, if there are any."""
-    lines = [
-        f"\n  --state {escaped(shlex.quote(str(node.state)))}   (process {node.pid} of user {node.user})"
+    """Returns the sentence to append to an error message that lists the nodes of this machine, if there are any."""
+    nodes = [
+        f"--state {shlex.quote(str(node.state))} (process {node.pid} of user {node.user})"
         for node in list_running_nodes()
     ]
-    return "\nRunning on this machine:" + "".join(lines) if lines else ""
+    return f". Running on this machine: {', '.join(nodes)}" if nodes else ""
 
 
 def find_state_within(directory: Path) -> Path:

@@ -22,8 +22,8 @@ from cli.commands.options import (
 )
 from cli.exits import fail
 from cli.output import access as output
-from cli.output.console import paragraph, show, warn
-from cli.output.text import format_time
+from cli.output.console import paragraph, print_json, show, warn
+from cli.output.text import format_time, print_line
 from cluster.admin.api import iam as api, inline_policies as inline
 from cluster.admin.api.buckets import SetUserQuota
 
@@ -217,7 +217,7 @@ def _show_key(pair: api.NewKeyPair, *, is_given: bool, as_json: bool) -> None:
     if not is_given:
         show(pair, output.print_key_pair, as_json=as_json)
     elif as_json:
-        print(json.dumps({"access_key": pair.access_key}))
+        print_line(json.dumps({"access_key": pair.access_key}))
     else:
         paragraph(f"key {pair.access_key} has the given secret")
 
@@ -352,7 +352,7 @@ def policy_list(*, state: Path | None, as_json: bool) -> None:
 def policy_show(name: str, holder: _Holder, state: Path | None) -> None:
     """Print the document of a policy."""
     request = inline.GetInlinePolicy(*holder, name) if holder else api.GetPolicy(name)
-    print(json.dumps(json.loads(call_node(state, request).document), indent=2))
+    print_json(json.loads(call_node(state, request).document))
 
 
 @policy.command("remove")

@@ -17,7 +17,7 @@ from cli.client import call_node, require_state
 from cli.commands.options import JSON, NAMED_STATE, STATE, YES
 from cli.exits import fail, require_linux
 from cli.output.console import show, warn
-from cli.output.text import escaped
+from cli.output.text import escaped, print_line
 from cli.target import announce_found_node
 from cluster.admin.api.iam import ListAccessKeys, ReplaceMasterKey, RotateAccessKey
 from cluster.admin.api.rotation import ExportMasterKeys
@@ -97,8 +97,8 @@ def prepare_backup(
                 "the node acts as if it had none. Make another backup where that directory can be written",
                 exits.FAILED,
             )
-        print(f"{file} is the backup of cluster {contents.cluster.hex()[:8]}.")
-        print("Keep it, and the passphrase, apart from the nodes and their drives.")
+        print_line(f"{file} is the backup of cluster {contents.cluster.hex()[:8]}.")
+        print_line("Keep it, and the passphrase, apart from the nodes and their drives.")
 
     return write
 
@@ -131,10 +131,10 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
         warn(mismatch)
     name = f"cluster {contents.cluster.hex()[:8]}"
     if written:
-        print(f"Restored {' and '.join(map(str, written))} of {name}.")
-        print("Start the node with its drives, unless it is running.")
+        print_line(f"Restored {' and '.join(map(str, written))} of {name}.")
+        print_line("Start the node with its drives, unless it is running.")
     else:
-        print(f"{directory.path} has the secrets of {name} already: nothing was changed.")
+        print_line(f"{directory.path} has the secrets of {name} already: nothing was changed.")
 
 
 @click.command("new-authority")
@@ -166,11 +166,13 @@ def new_authority(drive: str, state: Path | None) -> None:
     with _exit_on_error():
         check_store_level([inspected.path])
         path = create_authority(directory, inspected.format.cluster, system_ms())
-    print(
+    print_line(
         f"{path} is the new certificate authority of cluster {inspected.format.cluster.hex()[:8]}."
     )
-    print("Copy it into the state directories of all other nodes, then start the nodes.")
-    print("If they wait for the master key, run `storectl cluster replace-key` on one of them.")
+    print_line("Copy it into the state directories of all other nodes, then start the nodes.")
+    print_line(
+        "If they wait for the master key, run `storectl cluster replace-key` on one of them."
+    )
 
 
 @click.command("replace-key")
@@ -203,15 +205,15 @@ def replace_key(*, yes: bool, state: Path | None, as_json: bool) -> None:
 
 def _print_replaced_keys(done: dict[str, Any]) -> None:
     if done["root"] is None and not done["keys"]:
-        print("The master key decrypts all secrets: nothing was replaced.")
+        print_line("The master key decrypts all secrets: nothing was replaced.")
     if done["root"] is not None:
-        print("There is a new master key: back it up (storectl cluster backup FILE).")
-        print("The root key pair is in root-credentials.json in the state directory.")
+        print_line("There is a new master key: back it up (storectl cluster backup FILE).")
+        print_line("The root key pair is in root-credentials.json in the state directory.")
     for row in done["keys"]:
         user = escaped(row["user"])
-        print(f"user {user}  access key {row['access_key']}  secret key {row['secret_key']}")
+        print_line(f"user {user}  access key {row['access_key']}  secret key {row['secret_key']}")
     if done["keys"]:
-        print("These secrets are not shown again: give each to its user.")
+        print_line("These secrets are not shown again: give each to its user.")
 
 
 def read_backup(file: Path, passphrase_file: Path | None) -> Backup:

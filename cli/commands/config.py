@@ -12,6 +12,7 @@ from cli.client import call_node
 from cli.commands.options import CONFIG_FILE, JSON, STATE
 from cli.exits import fail
 from cli.output.console import print_warning, show, table
+from cli.output.text import print_line
 from cli.target import refuse_remote
 from cluster.admin.api.settings import GetSettings, SettingsReport
 from cluster.base.errors import ConfigError
@@ -99,4 +100,4 @@ def config_check(config_file: Path | None) -> None:
             )
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
-    print("the configuration is valid")
+    print_line("the configuration is valid")

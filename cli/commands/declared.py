@@ -18,7 +18,7 @@ from cli.client import describe_silence, exit_status_of
 from cli.commands.options import JSON, STATE, YES, confirm
 from cli.exits import fail
 from cli.output.console import print_json
-from cli.output.text import escaped, plural
+from cli.output.text import escaped, plural, print_line
 from cli.s3_client import S3Refusal
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
@@ -76,12 +76,12 @@ def apply_command(
         if any(step.verb == "delete" for step in steps):
             confirm(yes=yes)
         for done, step in enumerate(steps):
-            advice = f"\nChanges made: {done} of {len(steps)}. Correct the cause, and run the command again."
+            advice = f". Changes made: {done} of {len(steps)}. Correct the cause, and run the command again."
             with exit_on_refusal(state, f"{step.subject}: ", advice):
                 step.run()
     if not as_json:
         outcome = "to make" if is_dry_run else "made"
-        print(f"{plural(len(steps), 'change')} {outcome}" if steps else "nothing to change")
+        print_line(f"{plural(len(steps), 'change')} {outcome}" if steps else "nothing to change")
 
 
 @click.command("export")

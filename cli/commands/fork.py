@@ -14,6 +14,7 @@ from cli.commands.backup import PASSPHRASE, read_backup
 from cli.commands.options import INDEX_DIRECTORIES, JSON, STATE, YES, confirm
 from cli.exits import fail, require_linux
 from cli.output.console import paragraph, print_warning, show
+from cli.output.text import print_line
 from cli.target import refuse_remote
 from cluster.admin.api.forks import PromoteStore
 from cluster.admin.api.status import GetClusterStatus
@@ -189,7 +190,7 @@ def _confirm_fork(node: CopiedNode, identity: ForkIdentity, confirmation: str) -
         f"{name_of(node.layout, node.newest.node)}:"
     )
     for path in (*node.formats, node.state.path):
-        print(f"  {path}")
+        print_line(f"  {path}")
     for member in node.left_out:
         print_warning(
             f"no copy of drive {member.drive.hex()[:8]} ({member.path}) was named, so the fork will lack it"
@@ -254,10 +255,10 @@ def promote(
         turned_off = status.fork.turned_off
     work = [OUTBOUND_WORK[kind] for kind in turned_off if kind in kinds]
     if work and not yes:
-        click.echo("From now on, this store acts in the place of its original:", err=True)
+        print_line("From now on, this store acts in the place of its original:", file=sys.stderr)
         for text in work:
-            click.echo(f"  It {text}.", err=True)
-        click.echo("The original must not be running, now or later.", err=True)
+            print_line(f"  It {text}.", file=sys.stderr)
+        print_line("The original must not be running, now or later.", file=sys.stderr)
         confirm(yes=False)
     show(
         call_node(state, PromoteStore(kinds)),

@@ -17,7 +17,7 @@ from cli.commands.options import JSON, NO_WAIT, STATE, TARGET_NODE, YES, confirm
 from cli.exits import fail
 from cli.output.console import WorkLeft, follow_progress, paragraph, print_json, show, warn
 from cli.output.drives import print_node_retirement
-from cli.output.text import escaped, format_time
+from cli.output.text import format_time, print_line
 from cli.output.topology import print_nodes
 from cluster.admin.api import nodes as api
 
@@ -37,7 +37,7 @@ def node_token(*, uses: int, expires: int, state: Path | None) -> None:
 
     Keep it as secret as a password until it expires.
     """
-    print(call_node(state, api.CreateJoinToken(uses, expires)).token)
+    print_line(call_node(state, api.CreateJoinToken(uses, expires)).token)
 
 
 @click.command("list")
@@ -271,7 +271,7 @@ def _retry[V: api.StopVerdict](attempt: Callable[[], V], seconds: float) -> V:
             return verdict
         if verdict.reason != reason:
             reason = verdict.reason
-            print(f"waiting: {escaped(reason)}", file=sys.stderr, flush=True)
+            print_line(f"waiting: {reason}", file=sys.stderr, flush=True)
         # The jitter keeps two nodes that have asked at the same moment from colliding again.
         time.sleep(_RETRY_SECONDS * random.uniform(0.5, 1.5))  # noqa: TID251, S311
 

@@ -1,5 +1,6 @@
 """Commands for a cluster without a write quorum: serve reads, force a recovery, and resume garbage collection."""
 
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -12,7 +13,7 @@ from cli.client import call_node
 from cli.commands.options import JSON, NAMED_STATE, STATE
 from cli.exits import fail
 from cli.output.console import paragraph, print_warning, short_id, show, table
-from cli.output.text import escaped
+from cli.output.text import print_line
 from cluster.admin.api import recovery as api
 
 # The survivors cannot know of a second history.
@@ -127,11 +128,11 @@ def _list_undecodable(
 
 
 def _confirm() -> None:
-    click.echo(
-        "A lost node that still runs somewhere could serve clients from a second copy of the store.\n"
+    for line in (
+        "A lost node that still runs somewhere could serve clients from a second copy of the store.",
         "Make sure that the lost nodes are stopped, and stay stopped. This step cannot be undone.",
-        err=True,
-    )
+    ):
+        print_line(line, file=sys.stderr)
     try:
         if click.prompt('Type "stopped" to continue', err=True) != "stopped":
             fail("nothing was changed", exits.FAILED)
@@ -142,9 +143,9 @@ def _confirm() -> None:
 def _show_plan(plan: api.RecoveryPlan, undecodable: Iterator[api.UndecodableVersion]) -> None:
     """Prints what a recovery gives up, which quorums remain, and what that means for the data."""
     _print_losses(plan)
-    click.echo()
+    print_line()
     _print_quorums(plan)
-    click.echo()
+    print_line()
     _print_undecodable(undecodable)
     risks = {row.may_undo for row in plan.sets}
     worst = max(risks, key=list(_VERDICTS).index)
@@ -192,8 +193,8 @@ def _print_undecodable(undecodable: Iterator[api.UndecodableVersion]) -> None:
     for row in undecodable:
         count += 1
         version = f" (version {row.version_id})" if row.version_id else ""
-        name = escaped(f"{row.bucket}/{row.key}{version}")
-        click.echo(f"cannot be decoded: {name}: {row.shards} of {row.needed} shards")
+        name = f"{row.bucket}/{row.key}{version}"
+        print_line(f"cannot be decoded: {name}: {row.shards} of {row.needed} shards")
     if count:
         paragraph(
             f"Objects that cannot be decoded: {count:,}. They stay listed until they are deleted or overwritten."

@@ -119,7 +119,8 @@ def completion(context: click.Context, shell: str) -> None:
     """
     kind = get_completion_class(shell)
     assert kind is not None
-    print(kind(context.find_root().command, {}, "storectl", "_STORECTL_COMPLETE").source())
+    script = kind(context.find_root().command, {}, "storectl", "_STORECTL_COMPLETE").source()
+    sys.stdout.write(f"{script}\n")
 
 
 def _read_secret(what: str) -> str:

@@ -10,7 +10,7 @@ from cli.client import call_node
 from cli.commands.options import JSON, STATE, TEXT_FILE, duration_option, read_json
 from cli.exits import CONFIG, fail
 from cli.output.access import print_roles
-from cli.output.console import paragraph, show
+from cli.output.console import paragraph, print_json, show
 from cluster.admin.api import roles as api
 
 _MAX_SESSION = duration_option("--max-session", "The longest session, from 1h to 12h.", "1h")
@@ -51,7 +51,7 @@ def role_show(name: str, state: Path | None) -> None:
     roles = {row.role: row for row in call_node(state, api.ListRoles())}
     if name not in roles:
         fail(f"no such role: {name}", CONFIG)
-    print(json.dumps(json.loads(roles[name].trust_policy), indent=2))
+    print_json(json.loads(roles[name].trust_policy))
 
 
 @role.command("trust")

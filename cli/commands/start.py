@@ -12,6 +12,7 @@ from click.core import ParameterSource
 from cli import exits
 from cli.commands.options import CONFIG_FILE, LOCAL_STATE
 from cli.exits import exit_on_error, fail, require_linux
+from cli.output.text import print_line
 from cli.target import refuse_remote
 
 
@@ -187,8 +188,9 @@ def _run_in_memory(listen: str) -> None:
 
     try:
         with running_store(listen=listen) as store:
-            lines = [f"export {name}={value}\n" for name, value in store.environment.items()]
-            print("".join(lines), end="", flush=True)
+            for name, value in store.environment.items():
+                print_line(f"export {name}={value}")
+            sys.stdout.flush()
             sys.exit(store.process.wait())
     except StoreError as error:
         fail(str(error), exits.FAILED)

@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 import yaml
 
+from cli.output.text import escaped
 from cluster.state.input_files import TYPOGRAPHIC_QUOTES, describe_character, trim
 
 MAX_NESTING = 32
@@ -34,7 +35,9 @@ def format_yaml(content: object) -> str:
     """Formats a declaration, or a part of one, with its fields in their order."""
     # This leaves no tuples and no shared objects. msgspec's JSON would refuse a policy with half a surrogate pair.
     plain = json.loads(json.dumps(msgspec.to_builtins(content)))
-    return yaml.dump(plain, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=120)
+    text = yaml.dump(plain, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=120)
+    # What is not printable stands in double quotes, where YAML has the escapes of Python.
+    return "\n".join(map(escaped, text.split("\n")))
 
 
 class _Loader(yaml.SafeLoader):

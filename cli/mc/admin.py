@@ -28,7 +28,7 @@ def _describe_cluster(alias: McClient) -> None:
     lines.append(
         "{onlineDisks} drives online, {offlineDisks} drives offline".format(**info["backend"])
     )
-    say("\n".join(lines), info=info)
+    say(*lines, info=info)
 
 
 @_user.command("add")
@@ -80,8 +80,13 @@ def _describe_user(alias: McClient, name: str) -> None:
     user = alias.admin("GET user-info", accessKey=name)
     fields = _user_fields(name, user)
     groups = " ".join(user.get("memberOf") or ())
-    text = "AccessKey: {accessKey}\nStatus: {userStatus}\nPolicyName: {policyName}".format(**fields)
-    say(f"{text}\nMemberOf: [{groups}]", **fields)
+    say(
+        f"AccessKey: {name}",
+        f"Status: {fields['userStatus']}",
+        f"PolicyName: {fields['policyName']}",
+        f"MemberOf: [{groups}]",
+        **fields,
+    )
 
 
 @_group.command("add")
@@ -121,7 +126,7 @@ def _switch_group(alias: McClient, name: str) -> None:
 def _list_groups(alias: McClient) -> None:
     """List the groups."""
     groups = alias.admin("GET groups") or []
-    say("\n".join(groups), groups=groups)
+    say(*groups, groups=groups)
 
 
 @_group.command("info")
@@ -133,8 +138,13 @@ def _describe_group(alias: McClient, name: str) -> None:
     status = group["status"]
     policy = group["policy"]
     members = group["members"] or []
-    text = f"Group: {name}\nStatus: {status}\nPolicy: {policy}\nMembers: {','.join(members)}"
-    say(text, groupName=name, members=members, groupStatus=status, groupPolicy=policy)
+    lines = (
+        f"Group: {name}",
+        f"Status: {status}",
+        f"Policy: {policy}",
+        f"Members: {','.join(members)}",
+    )
+    say(*lines, groupName=name, members=members, groupStatus=status, groupPolicy=policy)
 
 
 @_policy.command("create")
@@ -191,7 +201,7 @@ def _associate(alias: McClient, policies: Sequence[str], user: str, group: str) 
         accept="XMinioAdminPolicyChangeAlreadyApplied",
     )
     whom = f"{'To' if verb == 'attach' else 'From'} {'User' if user else 'Group'}: {user or group}"
-    say(f"{verb.title()}ed Policies: [{' '.join(policies)}]\n{whom}", **holder)
+    say(f"{verb.title()}ed Policies: [{' '.join(policies)}]", whom, **holder)
 
 
 @_policy.command("set")

@@ -49,8 +49,8 @@ def _list(name: str | None) -> None:
     """Show aliases, without their secret keys."""
     aliases = {name: require_alias(name)} if name else read_aliases()
     for alias_name, alias in aliases.items():
-        text = f"{alias_name}\n  URL       : {alias.url}\n  AccessKey : {alias.access_key}"
-        say(text, alias=alias_name, URL=alias.url, accessKey=alias.access_key)
+        lines = alias_name, f"  URL       : {alias.url}", f"  AccessKey : {alias.access_key}"
+        say(*lines, alias=alias_name, URL=alias.url, accessKey=alias.access_key)
 
 
 @_alias.command("rm")

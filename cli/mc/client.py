@@ -4,7 +4,6 @@ import functools
 import json
 import os
 import ssl
-import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
@@ -17,7 +16,7 @@ import trio
 
 from cli.mc.aliases import McAlias, mc_directory, require_alias
 from cli.mc.health import ask_health
-from cli.mc.session import McError, mc_options
+from cli.mc.session import McError, mc_options, say_note
 from cli.s3_client import S3Answer
 from cluster.base.errors import ConfigError
 from cluster.base.presence import list_matching
@@ -138,7 +137,7 @@ class McClient:
             if status != 503:
                 return
             if reason != reported:
-                print(f"mc: waiting for the server: {reason}", file=sys.stderr)
+                say_note(f"waiting for the server: {reason}")
                 reported = reason
             time.sleep(_POLL_SECONDS)
 

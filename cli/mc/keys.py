@@ -2,7 +2,6 @@
 
 import json
 import re
-import sys
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any, BinaryIO
@@ -10,7 +9,7 @@ from typing import Any, BinaryIO
 import click
 
 from cli.mc.client import McClient, alias_argument
-from cli.mc.session import McError, also_named, command_name, say
+from cli.mc.session import McError, also_named, command_name, say, say_note
 from cluster.state.input_files import read_json_text
 
 MC_SVCACCT = click.Group("svcacct", help="Manage access keys.")
@@ -43,8 +42,13 @@ def _add(alias: McClient, user: str, access_key: str, **options: Any) -> None:
     new = {"targetUser": user, "accessKey": access_key} | _read_options(**options)
     answer = alias.admin("PUT add-service-account", new, encrypts=True, decrypts=True)
     credentials = answer["credentials"]
-    text = f"Access Key: {credentials['accessKey']}\nSecret Key: {credentials['secretKey']}"
-    say(f"{text}\nExpiration: {_expiry_of(credentials)}", **credentials, accountStatus="enabled")
+    say(
+        f"Access Key: {credentials['accessKey']}",
+        f"Secret Key: {credentials['secretKey']}",
+        f"Expiration: {_expiry_of(credentials)}",
+        **credentials,
+        accountStatus="enabled",
+    )
 
 
 @MC_SVCACCT.command("edit")
@@ -88,11 +92,15 @@ def _describe(alias: McClient, key: str) -> None:
     """Describe an access key."""
     description = alias.admin("GET info-service-account", decrypts=True, accessKey=key)
     description["accessKey"] = key
-    text = "AccessKey: {accessKey}\nParentUser: {parentUser}\nStatus: {accountStatus}".format(
-        **description
-    )
     policy = "implied" if description["impliedPolicy"] else "embedded"
-    say(f"{text}\nPolicy: {policy}\nExpiration: {_expiry_of(description)}", **description)
+    say(
+        f"AccessKey: {key}",
+        f"ParentUser: {description['parentUser']}",
+        f"Status: {description['accountStatus']}",
+        f"Policy: {policy}",
+        f"Expiration: {_expiry_of(description)}",
+        **description,
+    )
 
 
 @MC_SVCACCT.command("ls")
@@ -115,7 +123,7 @@ def _read_options(
 ) -> dict[str, object]:
     """Returns the fields of MinIO's admin API for the options of a key. Raises McError."""
     if label:
-        print("mc: storectl does not store the name or the description of a key", file=sys.stderr)
+        say_note("storectl does not store the name or the description of a key")
     if expiry and expiry_duration:
         raise McError("give --expiry or --expiry-duration, not both")
     fields: dict[str, object] = {"secretKey": secret_key}

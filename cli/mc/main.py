@@ -8,6 +8,7 @@ from collections.abc import Sequence
 import click
 
 from cli.mc.session import McError, McOptions, say_error
+from cli.output.text import print_line
 from cluster.base.errors import ConfigError
 from cluster.base.version import __version__
 
@@ -75,9 +76,8 @@ def run_mc(arguments: Sequence[str]) -> int:
         options, words = _take_options(arguments)
         if words[:1] in ([], ["--help"], ["-h"], ["--version"], ["-v"]):
             listed = ", ".join(sorted(name for commands in _MODULES.values() for name in commands))
-            print(
-                f"mc version storectl-{__version__}\nThis is not MinIO's client. Commands: {listed}"
-            )
+            print_line(f"mc version storectl-{__version__}")
+            print_line(f"This is not MinIO's client. Commands: {listed}")
             return 0 if words else 1
         words = _respell(words)
         command, names = _find_command(words)

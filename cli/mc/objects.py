@@ -16,7 +16,7 @@ from cli.mc.locations import (
     parse_server_location,
     read_in_pieces,
 )
-from cli.mc.session import McError, for_each_target, say
+from cli.mc.session import McError, for_each_target, say, say_note
 from ext.minio.content_types import content_type_of
 
 MC_OBJECTS = click.Group()
@@ -68,13 +68,13 @@ def _stat(targets: Sequence[str]) -> None:
             }
             rows |= {"ETag": entry.etag, "Type": "file", "Metadata": ""}
             rows |= {f"  {name}": text for name, text in headers.items()}
-            text = "\n".join(f"{name:10}: {value}" for name, value in rows.items())
-            say(text, name=entry.name, metadata=headers, **_fields(entry))
+            lines = (f"{name:10}: {value}" for name, value in rows.items())
+            say(*lines, name=entry.name, metadata=headers, **_fields(entry))
             return
         if not any(location.join("").entries(is_recursive=False)) and location.key:
             raise McError(_MISSING)
         name = location.key or location.bucket
-        say(f"Name      : {name}\nType      : folder", name=name, type="folder")
+        say(f"Name      : {name}", "Type      : folder", name=name, type="folder")
 
     for_each_target(targets, show)
 
@@ -133,7 +133,7 @@ def _mirror(source: str, target: str, *, overwrite: bool) -> None:
         if old is None or (is_outdated and overwrite):
             _copy_one(original, counterpart)
         elif is_outdated:
-            print(f"mc: `{counterpart.text}` is kept: replace it with --overwrite", file=sys.stderr)
+            say_note(f"`{counterpart.text}` is kept: replace it with --overwrite")
 
 
 @MC_OBJECTS.command("rm")

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import click
 
+from cli.output.text import without_controls
 from cluster.state.input_files import MAX_SECRET_BYTES, check_visible, trim
 
 
@@ -32,9 +33,17 @@ def mc_options() -> McOptions:
     return options
 
 
-def say(text: str, /, **fields: object) -> None:
-    """Prints a result: the text, or with --json the fields. Scripts search both, so they are worded as MinIO's are."""
-    print(json_line({"status": "success"} | fields) if mc_options().as_json else text, flush=True)
+def say(*lines: str, **fields: object) -> None:
+    """Prints a result: the lines, or with --json the fields. Scripts search both, so they are worded as MinIO's are."""
+    if mc_options().as_json:
+        print(json_line({"status": "success"} | fields), flush=True)
+    else:
+        print("\n".join(map(without_controls, lines)), flush=True)
+
+
+def say_note(text: str) -> None:
+    """Prints a line on standard error."""
+    print(f"mc: {without_controls(text)}", file=sys.stderr)
 
 
 def say_error(error: object, options: McOptions) -> None:
@@ -42,7 +51,7 @@ def say_error(error: object, options: McOptions) -> None:
     if options.as_json:
         print(json_line({"status": "error", "error": {"message": str(error)}}))
     else:
-        print(f"mc: <ERROR> {error}", file=sys.stderr)
+        say_note(f"<ERROR> {error}")
 
 
 def json_line(document: object) -> str:

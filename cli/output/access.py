@@ -3,7 +3,7 @@
 import sys
 
 from cli.output.console import table
-from cli.output.text import format_duration, format_size, format_time
+from cli.output.text import format_duration, format_size, format_time, print_line
 from cluster.admin.api import groups, iam, providers, roles, sessions
 from cluster.admin.api.buckets import AccountInfo, BucketInfo, QuotaUsage
 
@@ -115,8 +115,8 @@ def print_tokens(rows: list[sessions.AdminTokenInfo]) -> None:
 
 def print_new_token(new: sessions.NewAdminToken) -> None:
     """Prints a new token alone on standard output, so that it can be redirected to a file."""
-    print(new.token)
-    print(
+    print_line(new.token)
+    print_line(
         f"Token {new.id} expires on {_date(new.expires_ms)}. It is not shown again.",
         file=sys.stderr,
     )
@@ -170,12 +170,12 @@ def print_policies(rows: list[iam.PolicyInfo]) -> None:
 
 def print_key_pair(pair: iam.NewKeyPair) -> None:
     """Prints a new secret. It is never wrapped, so that it can be copied."""
-    print(f"access key  {pair.access_key}")
-    print(f"secret key  {pair.secret_key}")
+    print_line(f"access key  {pair.access_key}")
+    print_line(f"secret key  {pair.secret_key}")
     if isinstance(pair, iam.NewRootKeyPair) and pair.is_in_file:
-        print("Both are also in root-credentials.json in the state directory.")
+        print_line("Both are also in root-credentials.json in the state directory.")
     else:
-        print("Store the secret now: it is not shown again.")
+        print_line("Store the secret now: it is not shown again.")
 
 
 def _usage(row: QuotaUsage) -> tuple[str, str]:

@@ -1,7 +1,7 @@
 """Prints the LDAP directory, its groups and its people."""
 
 from cli.output.console import paragraph, table, warn
-from cli.output.text import format_time
+from cli.output.text import format_time, print_line
 from cluster.admin.api import ldap as api
 
 
@@ -25,7 +25,7 @@ def print_directory(info: api.LdapInfo | None) -> None:
         ("synced", f"{last} (every {settings.sync_seconds} seconds)"),
     )
     if info.groups:
-        print()
+        print_line()
         table(
             ("group", "state", "policies"),
             [

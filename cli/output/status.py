@@ -3,7 +3,7 @@
 from cli.output.console import paragraph, print_warning, short_id, table
 from cli.output.drives import print_drives
 from cli.output.healing import describe_scrub_age, format_tier_scrub
-from cli.output.text import format_duration, format_size, plural
+from cli.output.text import format_duration, format_size, plural, print_line
 from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.forks import ForkState
 from cluster.admin.api.status import (
@@ -38,12 +38,12 @@ def print_cluster_status(status: ClusterStatus) -> None:
         paragraph(f"MAY BE A COPY   turned off: {', '.join(OUTBOUND_WORK)}")
     paragraph("ready" if status.ready else f"NOT READY: {status.reason}")
     _print_availability(status)
-    print()
+    print_line()
     print_drives(status.drives, is_summary=True)
-    print()
+    print_line()
     if len(status.nodes) > 1:
         print_nodes(status.nodes)
-        print()
+        print_line()
     paragraph(f"repair queue: {_describe_repairs(status)}")
     if status.moves is not None:
         paragraph(f"moving data: {_describe_moves(status.moves)}")

@@ -3,9 +3,13 @@
 import re
 from datetime import UTC, datetime
 from decimal import Decimal
+from typing import TextIO
 
 from cluster.base.sizes import format_bytes
 
+_CONTROLS = re.compile(
+    r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
+)
 _SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,9})?) ?(?:([KMGTP])(I?B?)|B?)")
 _SIZE_POWERS = {"": 0, "K": 1, "M": 2, "G": 3, "T": 4, "P": 5}
 _DURATION_UNITS = ((86_400, "day"), (3600, "hour"), (60, "minute"))
@@ -18,6 +22,16 @@ def escaped(text: str) -> str:
     return "".join(
         char if char.isprintable() else char.encode("unicode_escape").decode() for char in text
     )
+
+
+def without_controls(text: str) -> str:
+    """Like `escaped`, but leaves all that a terminal does not act on, such as wide spaces, for scripts to read."""
+    return _CONTROLS.sub(lambda control: escaped(control[0]), text)
+
+
+def print_line(text: str = "", *, file: TextIO | None = None, flush: bool = False) -> None:
+    """Prints text as one line, whatever names it contains. The linter lets commands use this, and not `print`."""
+    print(escaped(text), file=file, flush=flush)
 
 
 def format_size(count: int | None) -> str:

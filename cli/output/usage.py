@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from cli.output.console import paragraph, table
-from cli.output.text import format_size
+from cli.output.text import format_size, print_line
 from cluster.admin.api.buckets import BucketUsage
 from cluster.admin.api.search import DirectoryUsage, LargeObject, OldVersions
 
@@ -74,7 +74,7 @@ def print_directories(rows: list[MeasuredUsage]) -> None:
     """Prints the output of `bucket usage --depth`."""
     if not any(row.prefix for row in rows):
         print_usage(rows)
-        print()
+        print_line()
     for row in rows:
         cells = [_format_directory(usage, _name_directory(row, usage)) for usage in row.directories]
         if row.other_directories is not None:
@@ -83,7 +83,7 @@ def print_directories(rows: list[MeasuredUsage]) -> None:
             paragraph(f"{row.bucket}/{row.prefix} is empty")
             continue
         table(("total", "current", "old", "in uploads", "objects", "directory"), cells)
-        print()
+        print_line()
         _print_largest("largest objects", row.bucket, row.largest)
         _print_largest("largest old versions", row.bucket, row.largest_old)
 
@@ -92,7 +92,7 @@ def _print_largest(title: str, bucket: str, entries: Sequence[LargeObject | OldV
     if entries:
         cells = [(format_size(entry.bytes), f"{bucket}/{entry.key}") for entry in entries]
         table(("size", title), cells)
-        print()
+        print_line()
 
 
 def _name_directory(row: MeasuredUsage, usage: DirectoryUsage) -> str:

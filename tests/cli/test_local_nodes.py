@@ -60,7 +60,7 @@ def test_one_node_is_found_several_are_listed_and_a_killed_one_does_not_count(st
     start("b c")
     refused = run()
     assert refused.exit_code == exits.USAGE
-    assert f"--state {tmp_path}/a   (process {first.pid} " in refused.stderr
+    assert f"--state {tmp_path}/a (process {first.pid} " in refused.stderr
     assert f"--state '{tmp_path}/b c' " in refused.stderr
     first.kill()
     first.wait()

@@ -10,7 +10,7 @@ from cli import exits
 from cli.client import call_node
 from cli.commands.options import STATE
 from cli.exits import fail
-from cli.output.text import escaped, format_size, format_time
+from cli.output.text import escaped, format_size, format_time, print_line
 from cluster.admin.api.search import FindObjects, FoundObject
 from cluster.base.printable_json import printable_json
 
@@ -35,7 +35,7 @@ def object_find(
         page = call_node(state, request)
         for found in page.objects:
             has_match = True
-            print(printable_json(found) if as_json else _format_match(found))
+            print_line(printable_json(found) if as_json else _format_match(found))
         sys.stdout.flush()
         if page.cursor is None:
             break

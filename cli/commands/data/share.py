@@ -11,7 +11,7 @@ from cli.client import call_node
 from cli.commands.options import JSON, STATE, duration_option
 from cli.exits import fail
 from cli.output.console import show, warn
-from cli.output.text import format_time
+from cli.output.text import format_time, print_line
 from cli.target import find_endpoint
 from cluster.admin.api.sharing import MAX_SHARE_SECONDS, CreateShareLink, ShareLink
 
@@ -59,7 +59,7 @@ def share(
 
 def _print_link(link: ShareLink) -> None:
     """Prints only the URL on standard output, and never wraps it."""
-    print(link.url)
+    print_line(link.url)
     for warning in link.warnings:
         warn(warning)
-    print(f"It expires at {format_time(link.expires_ms)} UTC.", file=sys.stderr)
+    print_line(f"It expires at {format_time(link.expires_ms)} UTC.", file=sys.stderr)

@@ -14,7 +14,7 @@ from cli.client import call_node, send_request
 from cli.commands.options import JSON, STATE
 from cli.exits import fail
 from cli.output.console import paragraph, show
-from cli.output.text import plural
+from cli.output.text import plural, print_line
 from cluster.admin.api.base import AdminError, AdminRequest
 from cluster.admin.api.diagnosis import Diagnosis, GetDiagnosis
 from cluster.admin.api.feed import GetFeed
@@ -56,7 +56,7 @@ def doctor(*, bundle: Path | None, strict: bool, state: Path | None, as_json: bo
     if bundle is not None:
         missing = _write_bundle(bundle, state, diagnosis)
         note = f", except for {', '.join(missing)} (see problems.json)" if missing else ""
-        print(f"{bundle} holds the bundle{note}.", file=sys.stderr)
+        print_line(f"{bundle} holds the bundle{note}.", file=sys.stderr)
     fatal = {"warning", "error"} if strict else {"error"}
     has_failed = any(finding.severity in fatal for finding in diagnosis.findings)
     sys.exit(exits.FAILED if has_failed else exits.OK)
@@ -70,7 +70,8 @@ def _print_diagnosis(diagnosis: Diagnosis) -> None:
     severities = [finding.severity for finding in diagnosis.findings]
     errors = plural(severities.count("error"), "error")
     warnings = plural(severities.count("warning"), "warning")
-    print(f"\n{errors} and {warnings} on {plural(len(diagnosis.nodes), 'node')}")
+    print_line()
+    print_line(f"{errors} and {warnings} on {plural(len(diagnosis.nodes), 'node')}")
 
 
 def _write_bundle(path: Path, state: Path | None, diagnosis: Diagnosis) -> list[str]:

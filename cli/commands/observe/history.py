@@ -10,6 +10,7 @@ from cli.client import call_node
 from cli.commands.observe.polling import print_note
 from cli.exits import fail
 from cli.output.records import format_record
+from cli.output.text import print_line
 from cluster.admin.api.history import HISTORY_PARTS, GetHistory, HistoryReach
 from cluster.base.printable_json import printable_json
 
@@ -28,14 +29,14 @@ def search_history(state: Path | None, request: GetHistory, count: float, *, as_
         unreachable |= dict.fromkeys(page.unreachable)
         problems |= dict.fromkeys(page.problems)
         for record in page.records[::-1][: int(min(count, len(page.records)))]:
-            print(printable_json(record) if as_json else format_record(record, with_date=True))
+            print_line(printable_json(record) if as_json else format_record(record, with_date=True))
         count -= len(page.records)
         if page.next_until is None or count <= 0:
             break
         request = replace(request, until=page.next_until)
     if as_json:
         coverage = {"reach": page.reach, "unreachable": [*unreachable], "problems": [*problems]}
-        print(printable_json({"kind": "coverage", **coverage}))
+        print_line(printable_json({"kind": "coverage", **coverage}))
     else:
         _print_reach(page.reach)
     for problem in problems:

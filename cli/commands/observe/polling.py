@@ -5,7 +5,7 @@ import time
 from pathlib import Path
 
 from cli.client import call_node, describe_silence, send_request
-from cli.output.text import escaped
+from cli.output.text import print_line
 from cluster.admin.api.base import AdminError, AdminRequest
 
 _RETRY_SECONDS = 1.0
@@ -38,4 +38,4 @@ def note_silent_nodes(before: list[str], now: list[str]) -> list[str]:
 
 def print_note(text: str) -> None:
     """Prints a line about the command itself on standard error."""
-    print(f"storectl: {escaped(text)}", file=sys.stderr, flush=True)
+    print_line(f"storectl: {text}", file=sys.stderr, flush=True)

@@ -14,7 +14,7 @@ from cli.client import call_node
 from cli.commands.observe.polling import poll_node
 from cli.commands.options import JSON, STATE
 from cli.output.console import paragraph, print_warning, show, table
-from cli.output.text import format_size, format_time
+from cli.output.text import format_size, format_time, print_line
 from cluster.admin.api.feed import ActiveShare, Activity, GetActivity
 from cluster.admin.api.traffic import GetTraffic, TrafficRates, TrafficReport
 
@@ -74,7 +74,7 @@ def _print_report(report: _Report, rows: int = 1000) -> None:
     )
     if silent := sorted({*traffic.unreachable, *activity.unreachable}):
         print_warning(f"the figures lack {', '.join(silent)}, which did not answer")
-    print()
+    print_line()
     nodes = [
         (
             node.node_name,
@@ -85,15 +85,15 @@ def _print_report(report: _Report, rows: int = 1000) -> None:
         for node in traffic.nodes
     ]
     table(("node", *_TRAFFIC_COLUMNS, "CPU", "memory"), nodes)
-    print()
+    print_line()
     operations = [(row.operation, *_traffic_cells(row)) for row in traffic.operations[:most]]
     table(("operation", *_TRAFFIC_COLUMNS), operations)
-    print()
+    print_line()
     clients = [
         (client.name, client.remote, *_share_cells(client)) for client in activity.clients[:most]
     ]
     table(("client", "address", *_SHARE_COLUMNS), clients)
-    print()
+    print_line()
     table(
         ("bucket", *_SHARE_COLUMNS),
         [(bucket.name, *_share_cells(bucket)) for bucket in activity.buckets[:most]],

@@ -19,6 +19,7 @@ from cli.commands.observe.polling import note_silent_nodes, poll_node, print_not
 from cli.commands.options import STATE, parse_duration, parse_local_date
 from cli.exits import fail
 from cli.output.records import format_record
+from cli.output.text import print_line
 from cluster.admin.api.feed import LOG_LEVELS, FeedKind, FeedRecord, GetFeed, RequestRecord
 from cluster.admin.api.history import GetHistory
 from cluster.base.printable_json import printable_json
@@ -165,4 +166,4 @@ def _follow(
 
 
 def _print_record(record: FeedRecord, *, as_json: bool) -> None:
-    print(printable_json(record) if as_json else format_record(record))
+    print_line(printable_json(record) if as_json else format_record(record))

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cli.client import call_node
 from cli.commands.observe.polling import note_silent_nodes, poll_node, print_note
 from cli.commands.options import STATE
-from cli.output.text import escaped, format_size
+from cli.output.text import escaped, format_size, print_line
 from cluster.base.printable_json import printable_json
 from ext.notifications.api import WATCH_POLL_SECONDS, ObjectEvent, WatchBucket
 
@@ -48,7 +48,7 @@ def watch(*, count: int | None, state: Path | None, as_json: bool, **filters: An
             if page.skipped:
                 print_note(f"at least {page.skipped} events were skipped: use filters, or a target")
             for event in page.events:
-                print(printable_json(event) if as_json else _format_event(event))
+                print_line(printable_json(event) if as_json else _format_event(event))
                 left -= 1
                 if left == 0:
                     return

@@ -3,7 +3,12 @@
 import re
 
 import pytest
+import yaml
+from click.testing import CliRunner
 
+from cli.declared.yaml_text import format_yaml
+from cli.exits import fail
+from cli.main import main
 from cli.output import console
 from cli.output.console import WorkLeft, follow_progress, paragraph, short_id, table
 from cli.output.text import escaped
@@ -70,3 +75,25 @@ def test_progress_in_a_pipe_is_plain_lines_with_an_estimate(capsys, monkeypatch,
         assert lines[:2] == ["copying", "40 to go"]
         assert re.fullmatch(r"20 to go; about \d+ seconds? left", lines[-2])
         assert re.fullmatch(r"done after \d+ seconds?: all is well", lines[-1])
+
+
+UNRULY = "a\x1b]0;b\x07\x9b\u202e\u2028\r\nstorectl: c"
+
+
+def test_an_error_stays_on_one_line(capsys):
+    with pytest.raises(SystemExit):
+        fail(f"no such key: {UNRULY}", 1)
+    assert capsys.readouterr().err.removesuffix("\n").isprintable()
+
+
+def test_a_usage_error_does_not_repeat_control_characters():
+    done = CliRunner().invoke(main, ["bucket", "list", UNRULY], color=True)
+    assert done.exit_code == 2
+    assert escaped(UNRULY) in done.stderr
+
+
+@pytest.mark.parametrize("text", [UNRULY, "a\u202eb\U000e0041", "a\nb"])
+def test_an_export_is_printable_and_exact(text):
+    exported = format_yaml({text: text})
+    assert exported.replace("\n", "").isprintable()
+    assert yaml.safe_load(exported) == {text: text}

@@ -17,10 +17,10 @@ from click.testing import CliRunner
 from cli.main import main
 from cli.mc.main import _EQUIVALENTS, run_mc
 from cli.s3_client import send_s3
-from tests.support.identity.clients import allowing
 from ext.minio.anonymous import ANONYMOUS_MODES, with_anonymous_mode
 from tests.support.checkout import ROOT
 from tests.support.e2e.short_start import running_in
+from tests.support.identity.clients import allowing
 from tests.support.minio.mc_session import replay_mc_session
 from tests.support.notifications.receivers import Receiver
 
@@ -103,7 +103,9 @@ def add_alias(node, name, access_key, secret_key):
 
 def tagging(node, method, path, body=b""):
     _, bucket, key = path.split("/", 2)
-    return send_s3(node.directory, method, bucket, key, query={"tagging": ""}, body=body)
+    return send_s3(
+        node.directory / "storectl-state", method, bucket, key, query={"tagging": ""}, body=body
+    )
 
 
 def tag(node, path):
@@ -173,6 +175,7 @@ def test_a_large_object_is_copied_in_parts(node):
     found = json.loads(mc("stat --json local/large/b"))
     assert (found["etag"][-2:], found["metadata"]) == ("-2", {"Content-Type": "image/png"})
     assert tags_of(node, "/large/b") == tags
+    mc("cp a.png local/large/with\x1bescape")
     mc("cp local/large/b .")
     assert Path("b").read_bytes() == body
 

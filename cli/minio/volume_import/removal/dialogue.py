@@ -14,7 +14,7 @@ from cli.migrate.report import FindingGroup, MigrationReport
 from cli.minio.volume_import.activity import may_have_files
 from cli.minio.volume_import.removal import api
 from cli.output.console import paragraph
-from cli.output.text import format_size, plural
+from cli.output.text import format_size, plural, print_line
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
 from cluster.base.presence import exists
@@ -107,7 +107,7 @@ def _follow(state: Path, is_done: Callable[[api.MinioImportStatus], bool]) -> ap
             _print_groups(status.findings)
             raise OSError(f"the import has stalled, and the node keeps trying: {status.problem}")
         if next(polls) % _POLLS_PER_LINE == 0:
-            print(status.progress, file=sys.stderr, flush=True)
+            print_line(status.progress, file=sys.stderr, flush=True)
         time.sleep(_POLL_SECONDS)  # noqa: TID251 - no event loop runs
 
 
