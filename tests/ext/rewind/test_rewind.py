@@ -198,7 +198,7 @@ async def test_two_rewinds_at_once_change_each_key_once_and_report_no_conflict(b
     to_ms = await overwrite(bucket)
     await bucket.ask("PUT", "added")
     rewinder = await bucket.open(to_ms)
-    timelines, _, _ = await rewinder._read_page("")
+    timelines = (await rewinder._read_page("")).timelines
     await bucket.rewind(to_ms)
     assert [await rewinder._rewind_key(one, bucket.now_ms()) for one in timelines] == [None, None]
     assert len(await bucket.list_version_ids()) == 5
@@ -212,7 +212,7 @@ async def test_a_suspension_during_a_page_costs_no_null_version(tmp_path):
         await bucket.set_versioning("Enabled")
         to_ms = await overwrite(bucket)
         rewinder = await bucket.open(to_ms)
-        (timeline,), _, _ = await rewinder._read_page("")
+        (timeline,) = (await rewinder._read_page("")).timelines
         await bucket.set_versioning("Suspended")
         key = await rewinder._rewind_key(timeline, await bucket.mark())
         assert key.problem == "the settings of the bucket have changed meanwhile"
