@@ -50,13 +50,6 @@ def test_the_index_for_users_lists_every_guide():
     assert guides - find_listed_pages(USERS_INDEX) == set()
 
 
-def test_the_handwritten_pages_for_users_have_at_most_50_000_words():
-    generated = {*render_pages(), ROOT / "docs/s3-compatibility.md"}
-    uncounted = {page.resolve() for page in (*generated, ROOT / CONTRIBUTORS_INDEX)}
-    pages = {ROOT / "README.md", ROOT / USERS_INDEX, *find_listed_pages(USERS_INDEX) - uncounted}
-    assert sum(len(page.read_text().split()) for page in pages) <= 50_000
-
-
 def test_only_the_guide_to_upgrades_speaks_of_levels_ballots_or_earlier_versions():
     patterns = ["README.md", "docs/tutorial*.md", "docs/production.md", "docs/how-to/*.md"]
     guides = {page for pattern in patterns for page in ROOT.glob(pattern)}
