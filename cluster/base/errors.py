@@ -19,6 +19,7 @@ ClusterError
   DisabledError           an operator has disabled the encryption key
   ExistsError             the name is already taken
   NotEmptyError           the bucket cannot be deleted because it is not empty
+    HasSnapshotsError     or because it has snapshots
   PreconditionError       the state did not meet the caller's precondition
   QuotaExceededError      a bucket or an account would exceed its quota
   ReplicaDeletedError     the replica was permanently deleted here
@@ -141,6 +142,16 @@ class ExistsError(ClusterError):
 
 class NotEmptyError(ClusterError):
     """The bucket holds versions or delete markers, or the entry of a registry is still in use."""
+
+
+class HasSnapshotsError(NotEmptyError):
+    """The bucket has snapshots, which would be deleted with it."""
+
+    def __init__(self, bucket: str, count: int) -> None:
+        super().__init__(
+            f"bucket {bucket} has snapshots ({count:,}), which an administrator must first remove: see "
+            f"`storectl snapshot list {bucket}`"
+        )
 
 
 class PreconditionError(ClusterError):

@@ -10,7 +10,13 @@ from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
 from cluster.register.age_rule import Limits
 from cluster.register.anti_entropy import MissingShard
-from cluster.register.keys import MAX_PART_NUMBER, bucket_of, part_row, spills_from
+from cluster.register.keys import (
+    MAX_PART_NUMBER,
+    bucket_of,
+    other_registers_of,
+    part_row,
+    spills_from,
+)
 from cluster.register.records import KeyState, Part, Register, decode_parts
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck, decide_body
 
@@ -30,12 +36,12 @@ async def read_parts(
         CorruptError: Every copy of a part list is corrupt.
     """
     parts = await _own_parts(registers, ref, state)
-    if state.spilled is None or _has_all(parts, wanted):
+    if not state.has_other_registers or _has_all(parts, wanted):
         return parts
     # Spill registers hold a key's older versions, the newest first. A version is usually committed soon after its data
     # id was generated, so the search starts at that time, and turns to the newer versions only afterwards.
     likely_until_ms = max(map(data_id_hlc, wanted)) + _LONG_PUT_MS
-    first, stop = spills_from(ref.row)
+    first, stop = other_registers_of(ref.row)
     middle, _ = spills_from(ref.row, Ballot(min(likely_until_ms, MAX_HLC), 0, 0).pack())
     for low, high in ((middle, stop), (first, middle)):
         cursor: RowKey | None = low
@@ -60,8 +66,8 @@ def _has_all(parts: Collection[Part], wanted: Collection[DataId]) -> bool:
 
 async def _own_parts(registers: RegisterClient, ref: RegisterRef, state: KeyState) -> list[Part]:
     """Returns the parts of the versions in one register, including those in separate part lists."""
-    parts = [part for version in state.versions for part in version.parts]
-    for version in state.versions:
+    parts = [part for version in state.held for part in version.parts]
+    for version in state.held:
         if version.body is not None and version.body.count:
             data = await registers.read_body(ref, version.body)
             if data is None:
@@ -83,9 +89,7 @@ async def read_open_parts(
             span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
             rows, cursor = await Scanner(registers).scan(span, MAX_PART_NUMBER)
             states = [row.state for row in rows if row.state is not None]
-            parts += [
-                part for state in states for version in state.versions for part in version.parts
-            ]
+            parts += [part for state in states for version in state.held for part in version.parts]
     return parts
 
 
@@ -123,7 +127,7 @@ async def decide_bodies(
             registers.clock.advance_past(max(Ballot.unpack(check.ballot) for check in checks))
             chosen = await registers.confirm(ref, rewrite=True)
             verdicts = await decide(chosen)
-        if chosen.state.spilled is not None and any(
+        if chosen.state.has_other_registers and any(
             map(_may_be_a_copy, checks, verdicts, strict=False)
         ):
             await _fence_spills(registers, ref)
@@ -146,7 +150,7 @@ def _may_be_a_copy(check: ReferenceCheck, verdict: BodyVerdict) -> bool:
 async def _fence_spills(registers: RegisterClient, ref: RegisterRef) -> None:
     """Rewrites a key's spill registers at a fresh ballot, which decides any move that only a minority accepted."""
     cursor: RowKey | None
-    cursor, stop = spills_from(ref.row)
+    cursor, stop = other_registers_of(ref.row)
     while cursor is not None:
         span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
         rows, cursor = await Scanner(registers).scan(span, _SPILLS_AT_A_TIME, only_live=False)
@@ -154,6 +158,6 @@ async def _fence_spills(registers: RegisterClient, ref: RegisterRef) -> None:
             state = row.state
             if state is None:
                 continue
-            has_remote_data = any(version.tiered or version.external for version in state.versions)
+            has_remote_data = any(version.tiered or version.external for version in state.held)
             if state.names_data or has_remote_data:
                 await registers.confirm(healing_ref(row.row), rewrite=True)

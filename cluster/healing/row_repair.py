@@ -175,7 +175,7 @@ class Copier(msgspec.Struct, frozen=True):
 
         A part list is never left out, because its shards would not move.
         """
-        bodies = [version.body for version in message.state.versions if version.body]
+        bodies = [version.body for version in message.state.held if version.body]
         inline = [body for body in bodies if not body.count]
         return tuple([body.id for body in inline if await self.is_body_lost(message.row, body)])
 
@@ -301,7 +301,7 @@ class Copier(msgspec.Struct, frozen=True):
         """
         ref = healing_ref(row)
         bodies = dict(have)
-        for version in state.versions:
+        for version in state.held:
             body = version.body
             if body is None or body.id in bodies or body.id in without:
                 continue

@@ -12,8 +12,9 @@ from cluster.base.version import __version__
 
 FIRST_LEVEL: Final = 1  # the level of a layout or a node that names none
 FOURTH_LEVEL: Final = 4  # the formats that storectl 1.3 adds
+FIFTH_LEVEL: Final = 5  # the formats that storectl 2.2 adds
 OLDEST_LEVEL: Final = 4  # the lowest level at which this version serves a store
-SUPPORTED_LEVEL: Final = 4  # the highest one
+SUPPORTED_LEVEL: Final = 5  # the highest one
 # A store that was formed at a lower level may have several key spaces for objects, which no upgrade merges.
 OLDEST_FORMED_LEVEL: Final = 3
 

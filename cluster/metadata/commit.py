@@ -7,7 +7,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.base.clock import Ballot, HybridClock
+from cluster.base.clock import BALLOT_ZERO, Ballot, HybridClock
 from cluster.base.errors import (
     ClusterError,
     CorruptRowError,
@@ -97,8 +97,12 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
         read_bodies: ReadBodies,
         early: EarlyPrepare | None = None,
         revise: Revise | None = None,
+        renew: Callable[[Operation], Awaitable[Operation | None]] | None = None,
     ) -> Committed:
-        """Runs an operation, which cannot be cancelled after its first ACCEPT. See RegisterClient.commit."""
+        """Runs an operation, which cannot be cancelled after its first ACCEPT. See RegisterClient.commit.
+
+        `renew` is called if a fence arrives after that ACCEPT. It returns the operation for the new epoch, or None.
+        """
         try:
             members = members_now()
             _require_quorum(members)
@@ -133,6 +137,12 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
                 straggler_seconds=settings.straggler_seconds,
                 is_patient=begun < patient_until,
             )
+            if isinstance(step, BucketFenced) and step.sent and renew is not None:
+                with trio.CancelScope(shield=True):
+                    renewed = await renew(proposer.operation)
+                if renewed is not None:
+                    proposer.operation = renewed
+                    step = Retry(BALLOT_ZERO)
             if not isinstance(step, Retry | LayoutChanged):
                 return _committed_or_error(step)
             # A higher ballot shows that the drives work, and that another writer has had its turn.

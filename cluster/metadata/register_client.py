@@ -11,6 +11,7 @@ A commit cannot be cancelled after its first ACCEPT, so that a client that disco
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from copy import copy
 from functools import partial
+from typing import Protocol
 
 import msgspec
 import trio
@@ -19,6 +20,8 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, HybridClock
 from cluster.base.errors import (
+    ClusterError,
+    ConfigError,
     CorruptError,
     LostDocumentError,
     OutcomeUnknownError,
@@ -48,13 +51,14 @@ from cluster.metadata.rounds import RoundTimer
 from cluster.metadata.shared_reads import SharedReads
 from cluster.metadata.write_locks import ProcessLocks, WriteLocks
 from cluster.register.changes import Announcement, tell_observer
-from cluster.register.eras import any_revision
+from cluster.register.eras import HAS_SNAPSHOTS, any_revision, generation_of
 from cluster.register.keys import owner_row, system_row
 from cluster.register.messages import Learn, Prepare, Query, ReadBody, Reply, Request, ignore_reply
 from cluster.register.mutations import HeadIs, Mutation, Precondition, PutVersion
 from cluster.register.partitions import key_space_of
 from cluster.register.proposer import MAX_TRIES, Committed, Operation
 from cluster.register.records import BodyId, BodyRef, KeyState, Register, Version
+from cluster.register.snapshots import NO_KEEPING, Keeping
 from cluster.register.tiering import (
     NO_RELEASE,
     Release,
@@ -80,18 +84,42 @@ _COMMIT_SECONDS = HistogramMeter(
 )
 
 
+class KeepingBucket(Protocol):
+    """What a write needs to know of its bucket."""
+
+    @property
+    def keeping(self) -> Keeping:
+        """Its generation and its snapshots."""
+        ...
+
+    @property
+    def view(self) -> object:
+        """None, unless it stands for a snapshot."""
+        ...
+
+
 class RegisterRef(msgspec.Struct, frozen=True):
-    """The address of a register: its row, and the epoch of its bucket."""
+    """The address of a register: its row, and the epoch of its bucket. A client's write also names that bucket."""
 
     row: RowKey
     bucket_epoch: int = 0
+    bucket: KeepingBucket | None = None
+
+    @property
+    def keeping(self) -> Keeping:
+        """What is known of the bucket's snapshots. Without the bucket, every generation may have had one."""
+        if self.bucket is not None:
+            return self.bucket.keeping
+        if self.bucket_epoch < HAS_SNAPSHOTS:
+            return NO_KEEPING
+        return Keeping(generation_of(self.bucket_epoch), None)
 
     def validated(self) -> RegisterRef:
         """Returns the address for the rest of a request, once a quorum has validated its cached bucket record.
 
         Later changes of the bucket's settings then no longer interrupt the request (see cluster.register.eras).
         """
-        return RegisterRef(self.row, any_revision(self.bucket_epoch))
+        return RegisterRef(self.row, any_revision(self.bucket_epoch), self.bucket)
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -164,6 +192,8 @@ class RegisterClient:
         self.overtaken_in_writes = OvertakenDrives(_AVOID_IN_WRITES_SECONDS)
         self._first_reply = SmoothedLatency()
         self._contended = SharedReads[Reading]()
+        # Set by the catalog of buckets. It returns the address with which a write may go on after a fence.
+        self.outlast_fence: Callable[[RegisterRef], Awaitable[RegisterRef | None]] | None = None
         self._locks = WriteLocks(locks)
         self._committer = Committer(
             timer=self.timer,
@@ -410,6 +440,8 @@ class RegisterClient:
             QuorumError: Too few drives replied, and nothing took effect.
             OutcomeUnknownError: The mutation may or may not take effect.
         """
+        if ref.bucket is not None and ref.bucket.view is not None:
+            raise ConfigError("a snapshot cannot be changed")
         row = ref.row
         locks = self._locks
         # `confirm` takes no lock, because the lock's holder may need it to fetch the layout.
@@ -543,11 +575,25 @@ class RegisterClient:
         read_bodies = partial(self.read_bodies, ref)
         begun = trio.current_time()
         try:
-            return await self._committer.run(members_now, operation, read_bodies, early, revise)
+            return await self._committer.run(
+                members_now, operation, read_bodies, early, revise, partial(self._renew, ref)
+            )
         finally:
             _COMMIT_SECONDS.observe(trio.current_time() - begun)
             if self.overtaken_in_writes:
                 self._steer_reads()
+
+    async def _renew(self, ref: RegisterRef, operation: Operation) -> Operation | None:
+        """Returns the form in which an operation may go on after a fence, or None if it may not."""
+        if self.outlast_fence is None:
+            return None
+        try:
+            renewed = await self.outlast_fence(ref)
+        except ClusterError:
+            return None
+        if renewed is None:
+            return None
+        return replace(operation, bucket_epoch=renewed.bucket_epoch, keeping=renewed.keeping)
 
     def _steer_reads(self) -> None:
         """Makes reads avoid the drives that limp, which would not show the last write until it is durable there."""
@@ -560,7 +606,7 @@ class RegisterClient:
     ) -> Mapping[BodyId, bytes] | None:
         """Returns all body rows of a state, reading those not in `own_bodies`, or None if one is unavailable."""
         bodies: dict[BodyId, bytes] = {}
-        for version in state.versions:
+        for version in state.held:
             if version.body is not None:
                 data = own_bodies.get(version.body.id)
                 if data is None:
@@ -589,6 +635,7 @@ class RegisterClient:
             mutation=date_version(mutation, op_hlc),
             expect=expect,
             bodies=bodies if bodies is not None else {},
+            keeping=ref.keeping,
         )
 
     # -- system documents

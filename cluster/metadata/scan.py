@@ -38,6 +38,7 @@ from cluster.register.lone_states import may_be_purged
 from cluster.register.messages import (
     CHOSEN,
     GONE,
+    KEPT,
     LIVE,
     Page,
     Scan,
@@ -114,9 +115,15 @@ class Scanner:
             CorruptRowError: A row cannot be read from a quorum because copies of it are corrupt or lost.
             StaleBucketError: The bucket is fenced at a higher epoch than that of the span.
         """
+        return await self.scan_without(span, limit, Skip.NOT_LIVE if only_live else Skip.GONE)
+
+    async def scan_without(
+        self, span: Span, limit: int, skip_dead: Skip
+    ) -> tuple[list[ScannedRow], RowKey | None]:
+        """Like `scan`. The drives omit the rows that `skip_dead` selects, but a few of these may be returned."""
+        only_live = skip_dead is Skip.NOT_LIVE
         page: list[ScannedRow] = []
         cursor: RowKey | None = span.start
-        skip_dead = Skip.NOT_LIVE if only_live else Skip.GONE
         skip = skip_dead  # which rows the drives omit
         wanted = limit  # how many rows the next query asks for
         while cursor is not None and len(page) < limit and not self._is_due(page):
@@ -418,7 +425,8 @@ def _plain_page(query: CoverQuery) -> Page | None:
             return None
         page = Page([ScanRow(*copy) for copy in sorted(copies, key=itemgetter(0))], horizon)
     kinds = {
-        (row.flags & _FLAGS_WITHOUT_TAG, row.ballot is None, row.rolled_up) for row in page.rows
+        (row.flags & _FLAGS_WITHOUT_TAG & ~KEPT, row.ballot is None, row.rolled_up)
+        for row in page.rows
     }
     plain_kind = (CHOSEN | LIVE, False, False)  # chosen and live, not corrupt, and not a witness
     return page if kinds == {plain_kind} else None

@@ -69,7 +69,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
 
     def key_ref(self, bucket: Bucket, key: bytes) -> RegisterRef:
         """Returns a reference to the register of an object key."""
-        return RegisterRef(object_row(bucket.bucket_id, key), bucket.epoch)
+        return RegisterRef(object_row(bucket.bucket_id, key), bucket.epoch, bucket)
 
     def partition_for(self, owner: RowKey) -> PartitionId:
         """Returns the partition that holds a key's shards now."""

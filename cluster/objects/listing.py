@@ -17,6 +17,7 @@ from cluster.objects.model import (
     VersionListing,
     VersionPosition,
 )
+from cluster.objects.snapshots.reading import KeyInSnapshot
 from cluster.objects.spill.listing import read_versions, versions_after
 from cluster.objects.spill.registers import resolve_version
 from cluster.register.keys import MAX_OBJECT_KEY, end_of, end_of_prefix, object_key, object_row
@@ -24,6 +25,7 @@ from cluster.register.records import KeyState, Version, decode_outline
 from cluster.register.version_ids import ORDER_BYTES, is_unresolved
 
 _PAGE_ROWS = 128  # keys per scan, each with all its versions
+_OBJECT_ROWS = 1024  # keys per scan, if only one version of each is listed
 _ROWS_PER_ENTRY = 16  # the most to scan for each entry that the previous scan has yielded
 
 
@@ -37,7 +39,12 @@ async def list_objects(
     limit: int,
     deadline: float = math.inf,
 ) -> Listing:
-    """Lists a page of live keys. The drives roll keys up into common prefixes."""
+    """Lists a page of live keys. The drives roll keys up into common prefixes, unless a snapshot is listed."""
+    if bucket.view is not None:
+        page = _VersionPage(
+            context, bucket, prefix, delimiter, VersionPosition(start), limit, only_current=True
+        )
+        return _as_objects(await page.fill(deadline, skips_corrupt=False))
     if len(delimiter) > MAX_OBJECT_KEY:  # no key contains it, and it does not fit into an RPC
         delimiter = b""
     low = object_row(bucket.bucket_id, max(start, prefix))
@@ -76,32 +83,21 @@ async def list_versions(
     markers. Keys are therefore rolled up here. If a page of rows ends inside a common prefix, the next page starts
     after that prefix. See Objects.list_versions for the arguments and errors.
     """
-    stop = end_of(object_row(bucket.bucket_id, prefix))
-    position = start if start.key >= prefix else VersionPosition(prefix)
-    cursor: RowKey | None = object_row(bucket.bucket_id, position.key)
-    page = _VersionPage(context, bucket, prefix, delimiter, position, limit)
-    entries = page.entries
-    scanner = Scanner(context.registers, deadline)
-    row_limit = min(_ROWS_PER_ENTRY if delimiter else _PAGE_ROWS, limit + 1)
-    while cursor is not None and cursor < stop:
-        if is_page_due(len(entries), deadline):
-            return page.finish(scanner.skipped, has_more=True)
-        span = Span(start=cursor, stop=stop, bucket_epoch=bucket.epoch, skips_corrupt=skips_corrupt)
-        listed_before = len(entries)
-        scanned, cursor = await scanner.scan(span, row_limit, only_live=False)
-        for record in scanned:
-            await page.add_key(object_key(record.row), record.state)
-            if len(entries) > limit:
-                return page.finish(scanner.skipped, has_more=True)
-        if page.after_prefix is None:
-            break  # no key can follow the last common prefix
-        if page.after_prefix and cursor is not None:
-            cursor = max(cursor, object_row(bucket.bucket_id, page.after_prefix))
-        # The next scan is only as long as this one was fruitful, because the rest of a large common prefix would be
-        # read in vain. If it has yielded nothing, as with keys that have only uploads, the next one is longer.
-        wanted = min(_ROWS_PER_ENTRY * (len(entries) - listed_before), limit + 1 - len(entries))
-        row_limit = min(wanted or 4 * row_limit, _PAGE_ROWS)
-    return page.finish(scanner.skipped, has_more=False)
+    page = _VersionPage(context, bucket, prefix, delimiter, start, limit)
+    return await page.fill(deadline, skips_corrupt=skips_corrupt)
+
+
+def _as_objects(listing: VersionListing) -> Listing:
+    """Converts a page that has only current versions."""
+    entries = tuple(
+        Entry(key=entry.key, versions=() if entry.version is None else (entry.version,))
+        for entry in listing.entries
+    )
+    resume = listing.resume
+    if resume is None:
+        return Listing(entries=entries, resume=None)
+    is_behind_key = resume.behind is not None
+    return Listing(entries=entries, resume=resume.key + b"\0" if is_behind_key else resume.key)
 
 
 @attrs.define
@@ -114,29 +110,88 @@ class _VersionPage:
     _delimiter: bytes
     _start: VersionPosition
     _limit: int
+    _only_current: bool = False  # it lists only the objects of a snapshot, and not their history
     entries: list[VersionEntry] = attrs.field(factory=list)
     # The first key after the common prefix that was listed last, or None if no key can follow it.
     after_prefix: bytes | None = b""
 
-    async def add_key(self, key: bytes, state: KeyState | None) -> None:
+    async def fill(self, deadline: float, *, skips_corrupt: bool) -> VersionListing:
+        """Scans the rows until the page is full or due, and returns it."""
+        bucket = self._bucket
+        limit = self._limit
+        entries = self.entries
+        stop = end_of(object_row(bucket.bucket_id, self._prefix))
+        cursor: RowKey | None = object_row(bucket.bucket_id, max(self._start.key, self._prefix))
+        scanner = Scanner(self._context.registers, deadline)
+        most_rows = _OBJECT_ROWS if self._only_current else _PAGE_ROWS
+        row_limit = min(_ROWS_PER_ENTRY if self._delimiter else most_rows, limit + 1)
+        while cursor is not None and cursor < stop:
+            if is_page_due(len(entries), deadline):
+                return self._finish(scanner.skipped, has_more=True)
+            span = Span(
+                start=cursor, stop=stop, bucket_epoch=bucket.epoch, skips_corrupt=skips_corrupt
+            )
+            listed_before = len(entries)
+            scanned, cursor = await scanner.scan(span, row_limit, only_live=False)
+            for record in scanned:
+                await self._add_key(object_key(record.row), record.state)
+                if len(entries) > limit:
+                    return self._finish(scanner.skipped, has_more=True)
+            if self.after_prefix is None:
+                break  # no key can follow the last common prefix
+            if self.after_prefix and cursor is not None:
+                cursor = max(cursor, object_row(bucket.bucket_id, self.after_prefix))
+            # The next scan is only as long as this one was fruitful, because the rest of a large common prefix would be
+            # read in vain. If it has yielded nothing, as with keys that have only uploads, the next one is longer.
+            wanted = min(_ROWS_PER_ENTRY * (len(entries) - listed_before), limit + 1 - len(entries))
+            row_limit = min(wanted or 4 * row_limit, most_rows)
+        return self._finish(scanner.skipped, has_more=False)
+
+    async def _add_key(self, key: bytes, state: KeyState | None) -> None:
         """Adds the versions of a key, or its common prefix if that is new. Keys must come in ascending order."""
-        if state is None or not state.versions:
-            return
-        if self.after_prefix is None or key < self.after_prefix:
+        if state is None or self.after_prefix is None or key < self.after_prefix:
             return
         # The position of the first delimiter after the prefix, or -1.
         cut = key.find(self._delimiter, len(self._prefix)) if self._delimiter else -1
         if cut >= 0:
+            if not await self._has_entries(key, state):
+                return
             common_prefix = key[: cut + len(self._delimiter)]
             self.after_prefix = end_of_prefix(common_prefix)
             self.entries.append(VersionEntry(key=common_prefix))
             return
         behind = self._start.behind if key == self._start.key else None
         missing = self._limit + 1 - len(self.entries)
-        versions = await _entries(self._context, self._bucket, key, state, behind, missing)
-        self.entries.extend(islice(versions, missing))
+        self.entries.extend(islice(await self._list_entries(key, state, behind, missing), missing))
 
-    def finish(self, corrupt_rows: Iterable[RowKey], *, has_more: bool) -> VersionListing:
+    async def _has_entries(self, key: bytes, state: KeyState) -> bool:
+        if self._bucket.view is None:
+            return bool(state.versions)
+        return any(await self._list_entries(key, state, None, 1))
+
+    async def _list_entries(
+        self, key: bytes, state: KeyState, behind: bytes | None, count: int
+    ) -> Iterable[VersionEntry]:
+        """Returns at least `count` entries of a key that follow the position `behind`, or all if there are fewer."""
+        context = self._context
+        view = self._bucket.view
+        if view is None:
+            if not state.versions:
+                return ()
+            return await _entries(context, self._bucket, key, state, behind, count)
+        ref = context.key_ref(self._bucket, key)
+        shown = KeyInSnapshot(context.registers, ref, state, view.snapshot.generation)
+        listed = await shown.list_versions(behind, 1 if self._only_current else count)
+        newest = listed[:1] if behind is None else await shown.list_versions(None, 1)
+        return [
+            VersionEntry(
+                key=key, version=one.version, is_latest=one.version.order == newest[0].version.order
+            )
+            for one in listed
+            if not (self._only_current and one.version.delete_marker)
+        ]
+
+    def _finish(self, corrupt_rows: Iterable[RowKey], *, has_more: bool) -> VersionListing:
         """Returns the page. It reports only those corrupt rows that the next page will not meet again."""
         entries = tuple(self.entries[: self._limit])
         resume = position_after(entries[-1]) if has_more else None
@@ -151,6 +206,9 @@ async def list_key_versions(
     """Returns up to `count` versions of one key, newest first, that are older than the order key `behind`."""
     ref = context.key_ref(bucket, key)
     state = (await context.registers.read(ref)).state
+    if bucket.view is not None:
+        shown = KeyInSnapshot(context.registers, ref, state, bucket.view.snapshot.generation)
+        return [one.version for one in await shown.list_versions(behind, count)]
     _, versions = await read_versions(context.registers, ref, state, behind, count)
     return versions[:count]
 

@@ -131,7 +131,7 @@ def _new_entry(counters: WriteCounters, reading: Reading, *, with_shards: bool =
     state = reading.state
     cost = _VERSION_BYTES + sum(map(len, reading.bodies.values()))
     cost += sum(map(len, reading.shards.values()))
-    cost += sum(_VERSION_BYTES + len(version.attributes) for version in state.versions)
+    cost += sum(_VERSION_BYTES + len(version.attributes) for version in state.held)
     cost += sum(_VERSION_BYTES + len(upload.attributes) for upload in state.uploads)
     is_small = state.live is not None and state.live.small_part is not None
     return _Entry(counters, reading, cost, is_small and not with_shards)

@@ -25,7 +25,14 @@ from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import BucketId, RowKey, data_id_hlc
 from cluster.register.age_rule import Limits
 from cluster.register.anti_entropy import DropFences, Install, RowAt, RowChanged
-from cluster.register.eras import EVERY_BUCKET, find_fence, pack_bucket_epoch
+from cluster.register.eras import (
+    EVERY_BUCKET,
+    HAS_SNAPSHOTS,
+    find_fence,
+    first_epoch_of,
+    generation_of,
+    pack_bucket_epoch,
+)
 from cluster.register.holdings import DriveRole, Holding, Holdings
 from cluster.register.keys import bucket_of
 from cluster.register.messages import (
@@ -142,6 +149,8 @@ class Acceptor:
         self._promised_bytes = 0
         self._promise_floor = BALLOT_ZERO  # the highest promise evicted from `_promises`
         self._corrupt: OrderedDict[RowKey, Ballot] = OrderedDict()  # row -> see corrupt_bound
+        # Fences that requests have implied, for a drive that has missed those of snapshots. They are not durable.
+        self._implied_fences: dict[BucketId, int] = {}
         self.is_gc_paused = False  # set from the layout after a forced recovery
 
     @property
@@ -165,7 +174,7 @@ class Acceptor:
             return StaleEpoch(self.control.epoch)
         if not self.holdings.votes_on(request.row):
             return REBUILDING
-        if not self.control.fences:
+        if not self.control.fences and request.bucket_epoch < HAS_SNAPSHOTS:
             return None  # fast path: every client request passes here on several drives
         return self._check_bucket(request.row, request.bucket_epoch)
 
@@ -188,14 +197,24 @@ class Acceptor:
         `has_promises` is true for an ACCEPT, which passes the fence of an era because its PREPARE has already done so.
         """
         fences = self.control.fences
-        if fences:
-            bucket = bucket_of(row)
-            if bucket in self.control.dead:
-                return StaleBucket(fences[bucket])
-            fence = find_fence(fences, bucket, bucket_epoch, has_promises=has_promises)
-            if fence:
-                return StaleBucket(fence)
-        return None
+        bucket = bucket_of(row)
+        if bucket in self.control.dead:
+            return StaleBucket(fences[bucket])
+        fence = find_fence(fences, bucket, bucket_epoch, has_promises=has_promises)
+        if not fence and (self._implied_fences or bucket_epoch >= HAS_SNAPSHOTS):
+            fence = self._follow_generation(bucket, bucket_epoch)
+        return StaleBucket(fence) if fence else None
+
+    def _follow_generation(self, bucket: BucketId, bucket_epoch: int) -> int:
+        """Returns the fence that refuses a request from a generation before one that the drive has served, or 0.
+
+        What a drive has shown of a snapshot must not change, so it accepts no more writes that belong to it (I44).
+        """
+        implied = self._implied_fences
+        if bucket_epoch >= HAS_SNAPSHOTS:
+            first_epoch = first_epoch_of(generation_of(bucket_epoch))
+            implied[bucket] = max(implied.get(bucket, 0), first_epoch)
+        return find_fence(implied, bucket, bucket_epoch, has_promises=True)
 
     def low(self, row: RowKey, held: Register) -> Ballot:
         """Returns the ballot that a PREPARE for this row must exceed."""
@@ -264,7 +283,7 @@ class Acceptor:
     ) -> WriteRow | Reply:
         """Decides whether to accept a state. Returns the write that the drive must make, or else the reply."""
         # The condition only saves two calls in the usual case.
-        if message.epoch != self.control.epoch or self.control.fences:
+        if message.epoch != self.control.epoch or self.control.fences or self._implied_fences:
             refusal = self.check_epoch(message.epoch) or self._check_bucket(
                 message.row, message.bucket_epoch, has_promises=True
             )
@@ -305,7 +324,7 @@ class Acceptor:
         if promised != ballot:  # accepting implies the promise
             self._promise(message.row, ballot)
         self._corrupt.pop(message.row, None)
-        held_names_data = bool(held.state.versions) and held.state.names_data
+        held_names_data = bool(held.state.versions or held.state.kept) and held.state.names_data
         return WriteRow(
             message=message,
             holding=holding,
@@ -477,6 +496,7 @@ class Acceptor:
         for bucket in gone:
             self.control.dead.remove(bucket)
             del self.control.fences[bucket]
+            self._implied_fences.pop(bucket, None)
         return gone
 
 
@@ -520,31 +540,31 @@ def _superseded(held: Register, state: KeyState) -> tuple[Version, ...]:
     """Returns the versions with shards that `state` drops, or none unless `held` is known to be chosen."""
     if not held.chosen:
         return ()
-    kept_ballots = {version.version_ballot for version in state.versions}
+    remaining = {version.version_ballot for version in state.held}
     return tuple(
         version
-        for version in held.state.versions
-        if version.parts and version.version_ballot not in kept_ballots
+        for version in held.state.held
+        if version.parts and version.version_ballot not in remaining
     )
 
 
-def _adds_older_versions(held: KeyState, state: KeyState, ballot: Ballot) -> bool:
-    """Returns whether `state` has versions that `held` lacks, apart from the one introduced at `ballot`."""
-    known = {version.version_ballot for version in held.versions}
+def _adds_older_versions(previous: KeyState, state: KeyState, ballot: Ballot) -> bool:
+    """Returns whether `state` has versions that `previous` lacks, apart from the one introduced at `ballot`."""
+    known = {version.version_ballot for version in previous.held}
     known.add(ballot)
-    return any(version.version_ballot not in known for version in state.versions)
+    return any(version.version_ballot not in known for version in state.held)
 
 
 def all_parts(state: KeyState) -> tuple[Part, ...]:
     """Returns the parts stored in the record itself, without those of long part lists."""
-    return tuple(part for version in state.versions for part in version.parts)
+    return tuple(part for version in state.held for part in version.parts)
 
 
 def introduced_parts(state: KeyState, ballot: Ballot) -> tuple[Part, ...]:
     """Returns the parts of the version introduced at `ballot`, and copies added to other versions at `ballot`."""
     return tuple(
         part
-        for version in state.versions
+        for version in state.held
         for part in version.parts
         if ballot in (version.version_ballot, part.intro)
     )
@@ -558,7 +578,7 @@ def _parts_in_new_lists(
     They need repair queue entries of their own, because the entries of the part registers are deleted with the upload.
     """
     parts: tuple[Part, ...] = ()
-    for version in message.state.versions:
+    for version in message.state.held:
         body = version.body
         if body is not None and body.count and body.id not in bodies_held:
             with suppress(msgspec.DecodeError):  # readers reject such a list as well

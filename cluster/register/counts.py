@@ -31,6 +31,9 @@ class Counts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     bytes: int = 0  # of the versions' data
     quota_bytes: int = 0  # see counted_bytes; it includes delete markers and open uploads
     tiered_bytes: int = 0  # the part of `bytes` that has moved to a tier, even if it is restored
+    kept_bytes: int = (
+        0  # see counted_bytes; of the versions that only snapshots hold, and in no other field
+    )
 
 
 NO_COUNTS = Counts()
@@ -98,7 +101,11 @@ def count_register(row: RowKey, state: KeyState) -> Counts:
     for upload in state.uploads:
         quota_bytes += counted_bytes(key, 0, upload.attributes) + upload.counted_bytes
     versions = len(state.versions) - markers
-    return Counts(objects, versions, markers, len(state.uploads), size, quota_bytes, tiered_bytes)
+    kept_bytes = 0
+    for version in state.kept:
+        kept_bytes += counted_bytes(key, version.size, version.attributes)
+    uploads = len(state.uploads)
+    return Counts(objects, versions, markers, uploads, size, quota_bytes, tiered_bytes, kept_bytes)
 
 
 def add_counts(counts: Iterable[Counts]) -> Counts:

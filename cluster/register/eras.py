@@ -15,7 +15,11 @@ The lowest bits of an epoch are its revision, which rises with every change of t
 a cached record carries that record's revision, so a fence at the next one refuses it. All other requests carry the
 highest revision, and are not interrupted by such a fence. When the revision overflows, the fence refuses them too.
 
-In messages and fences, the numbers are packed into one integer: era (26 bits) ‖ epoch (30 bits ‖ 6 bits of revision).
+The epoch without its revision is the bucket's *generation*. It matters only once the bucket has had a snapshot, which
+its requests then say (cluster.register.snapshots).
+
+In messages and fences, the numbers are packed into one integer: HAS_SNAPSHOTS (1 bit) ‖ era (26 bits) ‖ epoch (30 bits
+of generation ‖ 6 bits of revision).
 """
 
 from collections.abc import Mapping
@@ -26,9 +30,11 @@ from cluster.base.ids import SYSTEM_BUCKET, BucketId
 EVERY_BUCKET = BucketId(b"\xff" * 16)
 # Passes the fences. Healing uses it, because it only rewrites states that were accepted before.
 ANY_EPOCH = (1 << 62) - 1
+HAS_SNAPSHOTS = 1 << 62
 _EPOCH_BITS = 36
 _EPOCH_MASK = (1 << _EPOCH_BITS) - 1
-_REVISION_MASK = (1 << 6) - 1
+_REVISION_BITS = 6
+_REVISION_MASK = (1 << _REVISION_BITS) - 1
 
 
 def pack_bucket_epoch(era: int, epoch: int) -> int:
@@ -47,6 +53,16 @@ def any_revision(epoch: int) -> int:
 def next_bucket_epoch(epoch: int) -> int:
     """Returns the lowest epoch whose fence refuses all requests of `epoch`, whatever their revision."""
     return any_revision(epoch) + 1
+
+
+def generation_of(epoch: int) -> int:
+    """Returns the generation of an epoch, packed or not."""
+    return (epoch & _EPOCH_MASK) >> _REVISION_BITS
+
+
+def first_epoch_of(generation: int) -> int:
+    """Returns the lowest epoch of a generation, whose fence refuses all earlier generations."""
+    return generation << _REVISION_BITS
 
 
 def refuses_only_revision(fence: int, asked: int) -> bool:
@@ -69,4 +85,4 @@ def find_fence(
     if has_promises or bucket == SYSTEM_BUCKET:
         return 0
     era_fence = fences.get(EVERY_BUCKET, 0)
-    return era_fence if asked < era_fence else 0
+    return era_fence if asked & ~HAS_SNAPSHOTS < era_fence else 0

@@ -3,12 +3,14 @@
     object   bucket_id(16) ‖ b"o" ‖ key
     part     bucket_id(16) ‖ b"p" ‖ upload_id(16) ‖ part_number(2, big-endian) ‖ key of the upload
     spill    bucket_id(16) ‖ b"v" ‖ BLAKE2b(key)(16) ‖ ~oldest version id(16) ‖ ballot of the move(16) ‖ key
+    overflow the same, with sixteen zero bytes as the oldest version id
     alias    bucket_id(16) ‖ b"x" ‖ BLAKE2b(foreign id ‖ key)(16) ‖ order key(16) ‖ version ballot(16) ‖ key
     segment  QUEUES(6) ‖ BLAKE2b(subscriber)(10) ‖ b"q" ‖ oldest time in ms(8) ‖ ballot(16) ‖ subscriber
     system   sixteen zero bytes ‖ b"s" ‖ name        (b"layout", b"bucket/NAME", b"root-key", b"access/user/NAME")
 
 Within a bucket, object rows sort in the byte order of their keys, which is the order of S3 listings. The spill
-registers of a key are adjacent, and the complemented id sorts those with newer versions first.
+registers of a key are adjacent, and the complemented id sorts those with newer versions first. Its overflow
+registers follow them.
 """
 
 from hashlib import blake2b
@@ -30,6 +32,7 @@ QUEUES = bytes(5) + b"q"  # begins the ids of the pseudo-buckets that hold the c
 SEGMENT_ROW_BYTES = BUCKET_ID_BYTES + 1 + 8 + BALLOT_BYTES  # without the subscriber
 SPILL_ROW_BYTES = BUCKET_ID_BYTES + 1 + 16 + 2 * BALLOT_BYTES  # without the key; also of an alias
 LAST_ORDER = b"\xff" * 16  # above the order key of every version
+_NO_ORDER = bytes(16)  # below the order key of every version
 AFTER_SYSTEM = RowKey(SYSTEM_BUCKET + b"t")  # sorts after system rows, before all others
 AFTER_ALL = RowKey(b"\xff" * 17)  # sorts after all rows, whose 17th byte is a letter
 
@@ -82,7 +85,29 @@ def spill_row(owner: RowKey, oldest: bytes, moved: Ballot) -> RowKey:
 def spills_from(owner: RowKey, order: bytes = LAST_ORDER) -> tuple[RowKey, RowKey]:
     """Returns the half-open range of `owner`'s spill registers whose oldest version id is at most `order`."""
     prefix = _spill_prefix(owner)
-    return RowKey(prefix + _complement(order)), end_of(prefix)
+    return RowKey(prefix + _complement(order)), RowKey(prefix + _complement(_NO_ORDER))
+
+
+def overflow_row(owner: RowKey, moved: Ballot) -> RowKey:
+    """Returns the row key of the overflow register of `owner` that is filled by the move with this ballot."""
+    return spill_row(owner, _NO_ORDER, moved)
+
+
+def overflows_of(owner: RowKey) -> tuple[RowKey, RowKey]:
+    """Returns the half-open range of `owner`'s overflow registers."""
+    prefix = _spill_prefix(owner)
+    return RowKey(prefix + _complement(_NO_ORDER)), end_of(prefix)
+
+
+def other_registers_of(owner: RowKey) -> tuple[RowKey, RowKey]:
+    """Returns the half-open range of all spill registers and overflow registers of `owner`."""
+    prefix = _spill_prefix(owner)
+    return RowKey(prefix), end_of(prefix)
+
+
+def spills_span(bucket: BucketId) -> tuple[RowKey, RowKey]:
+    """Returns the half-open range of the spill registers and overflow registers of all keys in a bucket."""
+    return RowKey(bucket + _SPILL), end_of(bucket + _SPILL)
 
 
 def spill_oldest(row: RowKey) -> bytes:
@@ -181,8 +206,18 @@ def is_part(row: RowKey) -> bool:
 
 
 def is_spill(row: RowKey) -> bool:
-    """Returns whether the row holds old versions of an object."""
+    """Returns whether the row holds old versions of an object, as a spill register or an overflow register."""
     return row[16:17] == _SPILL
+
+
+def is_overflow(row: RowKey) -> bool:
+    """Returns whether the row is an overflow register, which holds only versions that are kept for snapshots."""
+    return is_spill(row) and spill_oldest(row) == _NO_ORDER
+
+
+def holds_versions(row: RowKey) -> bool:
+    """Returns whether the row is that of an object, or holds its old versions."""
+    return row[16:17] in {_OBJECT, _SPILL}
 
 
 def is_alias(row: RowKey) -> bool:

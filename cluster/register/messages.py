@@ -166,6 +166,7 @@ CHOSEN = 1
 LIVE = 2
 GONE = 4
 CHANGES = 8
+KEPT = 16  # see KeyState.serves_snapshots
 
 
 class Skip(enum.IntEnum):
@@ -175,6 +176,7 @@ class Skip(enum.IntEnum):
     GONE = 1  # tombstones
     NOT_LIVE = 2  # tombstones, and all other rows for which a GET finds no object
     NO_CHANGES = 3  # rows without changes for subscribers
+    NOT_KEPT = 4  # rows that hold nothing only for snapshots
 
     @property
     def pattern(self) -> tuple[int, int]:
@@ -192,6 +194,7 @@ _PATTERNS = {
     Skip.GONE: (CHOSEN | GONE, CHOSEN | GONE),
     Skip.NOT_LIVE: (CHOSEN | LIVE, CHOSEN),
     Skip.NO_CHANGES: (CHANGES, 0),
+    Skip.NOT_KEPT: (CHOSEN | KEPT, CHOSEN),
 }
 
 

@@ -20,6 +20,7 @@ from cluster.register.order import (
     place_version,
     remove_version,
 )
+from cluster.register.overflow import EndOverflow, Prune, end_overflow, overflow_when_long, prune
 from cluster.register.records import (
     BodyRef,
     CompletedUpload,
@@ -29,6 +30,7 @@ from cluster.register.records import (
     Version,
     encode_state,
 )
+from cluster.register.snapshots import NO_KEEPING, Keeping, keep_history
 from cluster.register.spill import (
     DONE_KEPT,
     CloseSpill,
@@ -233,7 +235,11 @@ type Mutation = (
     | AbortUpload
     | CompleteUpload
     | SpillMutation
+    | EndOverflow
+    | Prune
 )
+# These change what clients see of a key, so the snapshots must keep what it was.
+_VISIBLE = (PutVersion, CompleteUpload, DeleteVersion, SetAttributes)
 
 
 class Refused(_Data, frozen=True):
@@ -347,10 +353,10 @@ def _exceeded_limit(condition: BelowVersionLimit | BelowUploadLimit, base: KeySt
 
 def _fits_another_version(base: KeyState) -> bool:
     """Returns whether a record is below the limits on the number of its versions and on its size."""
-    if len(base.versions) >= MAX_VERSIONS:
+    if len(base.held) >= MAX_VERSIONS:
         return False
     # A drive that missed some states gets the whole next one, with all bodies, in one message.
-    bodies = sum(version.body.size for version in base.versions if version.body is not None)
+    bodies = sum(version.body.size for version in base.held if version.body is not None)
     return bodies + len(encode_state(base)) <= MAX_RECORD_BYTES
 
 
@@ -364,7 +370,26 @@ def find_upload(state: KeyState, upload_id: UploadId) -> Upload | None:
     return next((upload for upload in state.uploads if upload.upload_id == upload_id), None)
 
 
-def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeyState | Unchanged:
+def apply_with_snapshots(
+    mutation: Mutation, base: KeyState, ballot: Ballot, keeping: Keeping, *, is_record: bool
+) -> KeyState | Unchanged | Refused:
+    """Like `apply_mutation`, for a register of a bucket with snapshots. `is_record` is false for its older versions."""
+    if isinstance(mutation, SetTiered) and keeping.snapshots:
+        return Unchanged()  # a snapshot cannot keep a copy on a tier
+    changed = apply_mutation(mutation, base, ballot, keeping)
+    if isinstance(changed, Unchanged):
+        return changed
+    if isinstance(mutation, _VISIBLE):
+        changed = keep_history(base, changed, keeping)
+        has_grown = len(changed.kept) > len(base.kept) or isinstance(mutation, SetAttributes)
+        if has_grown and not _fits_another_version(base):
+            return Refused(reason="versions", base=base)
+    return overflow_when_long(changed, ballot) if is_record else changed
+
+
+def apply_mutation(
+    mutation: Mutation, base: KeyState, ballot: Ballot, keeping: Keeping = NO_KEEPING
+) -> KeyState | Unchanged:
     """Returns the state after the mutation, without the operation's entry in the op ring.
 
     `ballot` becomes the ballot of a new version, and the `intro` of its parts.
@@ -394,8 +419,21 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             done = CompletedUpload(upload_id, ballot, placed.etag, placed.version_id)
             completions = (*base.done, done)
             return replace(new, done=completions[-DONE_KEPT:])
-        case MoveVersions() | FillSpill() | CloseSpill():
-            return apply_spill(mutation, base, ballot) or Unchanged()
+        case MoveVersions() | FillSpill() | CloseSpill() | EndOverflow() | Prune():
+            return _tidy(mutation, base, ballot, keeping) or Unchanged()
+
+
+def _tidy(
+    mutation: SpillMutation | EndOverflow | Prune, base: KeyState, ballot: Ballot, keeping: Keeping
+) -> KeyState | None:
+    """Applies one of the mutations that keep a register small. Returns None if there is nothing to do."""
+    match mutation:
+        case EndOverflow():
+            return end_overflow(mutation, base, ballot)
+        case Prune():
+            return prune(mutation, base, keeping, ballot)
+        case _:
+            return apply_spill(mutation, base, ballot)
 
 
 def _set_attributes(mutation: SetAttributes, base: KeyState) -> KeyState:
@@ -443,10 +481,10 @@ def _replace_parts(
         parts = (copy if part.data_id == mutation.old else part for part in version.parts)
         return replace(version, parts=tuple(parts))
 
-    versions = tuple(map(change, base.versions))
-    if ballot.hlc > mutation.until_ms or versions == base.versions:
-        return Unchanged()
-    return replace(base, versions=versions)
+    changed = replace(
+        base, versions=tuple(map(change, base.versions)), kept=tuple(map(change, base.kept))
+    )
+    return Unchanged() if ballot.hlc > mutation.until_ms or changed == base else changed
 
 
 def _change_uploads(
@@ -479,18 +517,18 @@ def _close_upload(base: KeyState, upload_id: UploadId) -> KeyState:
 
 def record_data(state: KeyState) -> frozenset[DataId]:
     """Returns the data ids of the parts stored in the record itself, without those of long part lists."""
-    return frozenset(part.data_id for version in state.versions for part in version.parts)
+    held = state.versions + state.kept
+    return frozenset(part.data_id for version in held for part in version.parts)
 
 
 def removed_data(old: KeyState, new: KeyState) -> tuple[DataId, ...]:
     """Returns the sorted data ids that the state `old` refers to and its successor `new` has dropped.
 
-    A version that has only moved to a spill register keeps its data, so that is not included.
+    A version that has only moved to another register keeps its data, so that is not included.
     """
-    before = {
-        part.data_id
-        for version in old.versions
-        if not has_moved(version, new)
-        for part in version.parts
-    }
-    return tuple(sorted(before - record_data(new)))
+    dropped = record_data(old) - record_data(new)
+    if dropped and new.has_other_registers:
+        for version in old.held:
+            if version.parts and has_moved(version, new):
+                dropped -= {part.data_id for part in version.parts}
+    return tuple(sorted(dropped))

@@ -19,12 +19,13 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import OpId, RowKey
 from cluster.base.path_sizes import FEW_PACKETS
-from cluster.layout.position_set import PositionSet
+from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.layout.quorum import Electorate, Group
 from cluster.register.acceptor import ROW_DAMAGED
 from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.changes import Announcement, add_change
-from cluster.register.eras import any_revision, refuses_only_revision
+from cluster.register.eras import ANY_EPOCH, any_revision, refuses_only_revision
+from cluster.register.keys import holds_versions, is_object
 from cluster.register.lone_states import LEAST_TO_OUTVOTE, find_lone_holder, may_be_purged
 from cluster.register.messages import (
     Accept,
@@ -44,12 +45,14 @@ from cluster.register.mutations import (
     Refused,
     Unchanged,
     apply_mutation,
+    apply_with_snapshots,
     check_not_moved,
     check_preconditions,
     removed_data,
 )
 from cluster.register.partitions import key_space_of
 from cluster.register.records import BOTTOM, Applied, BodyId, KeyState, Register
+from cluster.register.snapshots import NO_KEEPING, Keeping
 from cluster.register.spill import SpillMutation
 from cluster.register.tiering import NO_RELEASE, Release, find_unreleased
 
@@ -71,6 +74,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     announce: Announcement | None = None  # records the change for subscribers
     wall_ms: int = 0  # the time of that change, in milliseconds of Unix time
     release: Release = NO_RELEASE
+    keeping: Keeping = NO_KEEPING
 
 
 class Send(msgspec.Struct, frozen=True):
@@ -161,6 +165,9 @@ class Proposer:
         self.wants_all = False
         self._waits_for_all = True  # until waiting for those drives has timed out
         self._compared = 0  # the bitmap of the drives whose replies are awaited beyond the quorum
+        self._has_dropped_state = (
+            False  # which must be overwritten, although the base may be chosen
+        )
         self._expired = False  # a drive has refused the state by the age rule
         self._is_too_early = False  # a drive has not adopted this attempt's layout yet
         self._low = BALLOT_ZERO  # the next attempt needs a ballot above this one
@@ -265,7 +272,7 @@ class Proposer:
         """Decides once a read quorum has promised. Returns None if more drives must be asked first.
 
         That is needed while drives are compared. It is also needed if only one drive has the row, because its copy may
-        be a leftover of a purged key (see cluster.register.lone_states).
+        be a leftover of a purged key (see cluster.register.lone_states), and if the newest state may be abandoned.
         """
         if self.is_comparing:
             return None
@@ -280,17 +287,50 @@ class Proposer:
         if lone is not None and may_be_purged(self._promises[lone].ballot, self.ballot.hlc):
             voters = self._electorate.read
             read = Group(voters.members, max(voters.needed, LEAST_TO_OUTVOTE))
-            holder = PositionSet.of([lone])
-            others = PositionSet(self._promised) - holder
-            unusable = PositionSet(self._refused) | holder
-            if read.is_met(others.bitmap):
-                del self._promises[lone]  # a whole quorum lacks the row, which outvotes the copy
-            elif self._low > self.ballot:
-                # A drive has refused this ballot, but may promise a higher one.
-                return self._retry()
-            elif self._waits_for_all and not read.is_lost(unusable.bitmap):
-                self.wants_all = True
-                return None
+            if not self._outvote(PositionSet.of([lone]), read):
+                return self._go_on_beside(PositionSet.of([lone]), read)
+        may_drop = self.operation.keeping.generation or self.operation.bucket_epoch == ANY_EPOCH
+        while may_drop and (holders := self._find_abandoned()):
+            if not self._outvote(holders, self._electorate.read):
+                return self._go_on_beside(holders, self._electorate.read)
+            self._has_dropped_state = True
+        return self._decide()
+
+    def _find_abandoned(self) -> PositionSet:
+        """Returns the drives whose newest state may be an unfinished write from before a snapshot, or none.
+
+        Completing it would change that snapshot (I44). Background work does not know the bucket's generation, and so
+        suspects every state that is not known to be chosen.
+        """
+        op = self.operation
+        newest, is_chosen = newest_register(self._promises, self._electorate)
+        is_current = (
+            op.bucket_epoch != ANY_EPOCH and newest.state.generation >= op.keeping.generation
+        )
+        if is_chosen or is_current or not holds_versions(op.row):
+            return NO_POSITIONS
+        return PositionSet.of(
+            index for index, copy in self._promises.items() if copy.ballot == newest.ballot
+        )
+
+    def _outvote(self, holders: PositionSet, read: Group) -> bool:
+        """Disregards the promises of `holders` if the others form the quorum `read` without them, and says so."""
+        others = PositionSet.of(self._promises) - holders
+        if not read.is_met(others.bitmap):
+            return False
+        for index in holders:
+            del self._promises[index]
+        return True
+
+    def _go_on_beside(self, holders: PositionSet, read: Group) -> Step | None:
+        """Returns the next step while `holders` are not outvoted. It is None if more drives may yet do that."""
+        if self._low > self.ballot:
+            return self._retry()  # a drive has refused this ballot, but may promise a higher one
+        disregarded = PositionSet(self._promised) - PositionSet.of(self._promises)
+        unusable = PositionSet(self._refused) | holders | disregarded
+        if self._waits_for_all and not read.is_lost(unusable.bitmap):
+            self.wants_all = True
+            return None
         return self._decide()
 
     def _on_accepted(self, index: int, reply: Reply) -> Step | None:
@@ -335,6 +375,7 @@ class Proposer:
         An outcome may rest only on a chosen state. If the newest state is not known to be chosen, it is written back.
         """
         base, is_chosen = newest_register(self._promises, self._electorate)
+        is_chosen = is_chosen and not self._has_dropped_state
         op = self.operation
         state = base.state
         if op.mutation is None:  # the operation only confirms the state
@@ -395,8 +436,15 @@ class Proposer:
             refusal = check_preconditions(self.operation.expect, state)
         if refusal is not None:
             return refusal
-        changed = apply_mutation(mutation, state, self.ballot)
-        if isinstance(changed, Unchanged):
+        op = self.operation
+        changed: KeyState | Unchanged | Refused
+        if (op.keeping.generation or state.generation) and holds_versions(op.row):
+            changed = apply_with_snapshots(
+                mutation, state, self.ballot, op.keeping, is_record=is_object(op.row)
+            )
+        else:
+            changed = apply_mutation(mutation, state, self.ballot)
+        if not isinstance(changed, KeyState):
             return changed
         unreleased = find_unreleased(state, changed, self.operation.release, self.ballot)
         if unreleased and not isinstance(mutation, SpillMutation):  # that only moves versions

@@ -105,6 +105,14 @@ class External(_Record, frozen=True):
     gap: str = ""  # why the data cannot be read there, with the way out
 
 
+class FormerAttributes(_Record, frozen=True):
+    """The attributes and the date that a version has had until a generation. See cluster.register.snapshots."""
+
+    ended: int
+    attributes: bytes
+    mtime_ms: int
+
+
 class VersionOutline(_Record, frozen=True):
     """The leading fields of a version, which are all that an object listing needs to decode."""
 
@@ -133,6 +141,10 @@ class Version(VersionOutline, frozen=True):
     null_order: bytes = b""  # the order key of a null version, unless that is its packed ballot
     tiered: Tiered | None = None
     external: External | None = None
+    # The generations of its bucket in which it was written, and removed if it is kept. See cluster.register.snapshots.
+    born: int = 0
+    ended: int = 0
+    former: tuple[FormerAttributes, ...] = ()  # oldest first
 
     @property
     def order(self) -> bytes:
@@ -228,6 +240,13 @@ class Spilled(_Record, frozen=True):
     row: RowKey = RowKey(b"")  # the spill register being emptied, in BACK, JOIN and DROP
 
 
+class Overflow(_Record, frozen=True):
+    """Says that some of a key's kept versions may be in overflow registers. See cluster.register.overflow."""
+
+    changed: Ballot  # the ballot at which this struct last changed
+    leaving: int = 0  # so many of the record's last kept versions are on their way there
+
+
 class ChangeKind(enum.IntEnum):
     """What a write has done to the versions of a key."""
 
@@ -255,7 +274,7 @@ class PendingChange(_Record, frozen=True, kw_only=True):
 
 
 class KeyState(_Record, frozen=True):
-    """The value of one register. Without versions and uploads it is a tombstone."""
+    """The value of one register. If it holds nothing, it is a tombstone."""
 
     versions: tuple[Version, ...] = ()  # newest first, by order key
     uploads: tuple[Upload, ...] = ()  # in order of creation
@@ -264,6 +283,26 @@ class KeyState(_Record, frozen=True):
     spilled: Spilled | None = None  # None if all versions are in this record
     deleted: tuple[bytes, ...] = ()  # order keys of deleted versions; see order.remove_version
     changes: tuple[PendingChange, ...] = ()  # oldest first; see cluster.register.changes
+    kept: tuple[Version, ...] = ()  # removed versions that snapshots show, the last to arrive first
+    overflow: Overflow | None = None  # None if no kept version is in an overflow register
+    generation: int = 0  # that of the last write by a client; 0 before the bucket's first snapshot
+
+    @property
+    def held(self) -> tuple[Version, ...]:
+        """All versions whose data the register refers to, including those that only snapshots show."""
+        return self.versions + self.kept
+
+    @property
+    def has_other_registers(self) -> bool:
+        """Whether spill registers or overflow registers may hold further versions of the key."""
+        return self.spilled is not None or self.overflow is not None
+
+    @property
+    def serves_snapshots(self) -> bool:
+        """Whether the register holds, or points to, something that only snapshots need."""
+        if self.kept or self.overflow is not None:
+            return True
+        return any(version.former for version in self.versions)
 
     @property
     def head(self) -> Version | None:
@@ -278,20 +317,21 @@ class KeyState(_Record, frozen=True):
 
     @property
     def is_tombstone(self) -> bool:
-        """Whether there are no versions and no open uploads."""
-        return not self.versions and not self.uploads
+        """Whether there are no versions, not even kept ones, and no open uploads."""
+        return not (self.versions or self.uploads or self.kept) and self.overflow is None
 
     @property
     def names_data(self) -> bool:
         """Whether any version refers to shards, directly or through a part list. Inline objects have no shards."""
-        for version in self.versions:  # noqa: SIM110 - a generator costs calls on a hot path
+        for version in self.versions + self.kept:
             if version.parts or (version.body is not None and version.body.count):
                 return True
         return False
 
     def body_ids(self) -> frozenset[BodyId]:
         """Returns the ids of the body rows that this state refers to."""
-        return frozenset(version.body.id for version in self.versions if version.body is not None)
+        held = self.versions + self.kept
+        return frozenset(version.body.id for version in held if version.body is not None)
 
 
 EMPTY = KeyState()
@@ -369,7 +409,7 @@ def named_parts(state: KeyState, find_list: Callable[[BodyId], bytes | None]) ->
     `find_list` returns the body row with a given id, or None if it is missing.
     """
     parts: list[Part] = []
-    for version in state.versions:
+    for version in state.held:
         parts += version.parts
         if version.body is not None and version.body.count:
             with suppress(msgspec.DecodeError):

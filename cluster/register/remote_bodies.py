@@ -84,7 +84,7 @@ def checks_on_change(
 
 def has_remote_body(state: KeyState) -> bool:
     """Returns whether the record refers to a shared body."""
-    for version in state.versions:
+    for version in state.held:
         for part in version.parts:
             if part.shared is not None:
                 return True
@@ -97,7 +97,7 @@ def _remote_parts(state: KeyState) -> dict[DataId, tuple[Part, UploadId | None]]
     A copy that replaced a part later belongs to no upload, because it may have been made long after the upload closed.
     """
     references = {}
-    for version in state.versions:
+    for version in state.held:
         for part in version.parts:
             if part.shared is not None:
                 is_original = part.intro <= version.version_ballot

@@ -46,23 +46,27 @@ _NO_ROW = RowKey(b"")
 class MoveVersions(msgspec.Struct, frozen=True, kw_only=True):
     """Takes the next step of a move in the record, unless the move has advanced since the ballot `since`.
 
-    The record gains the versions in `brings`, and drops those whose ids are in `drops`.
+    The record gains the versions in `brings` and `brings_kept`, and drops those whose ids are in `drops`.
     """
 
     since: Ballot
     spilled: Spilled | None
     brings: tuple[Version, ...] = ()
+    brings_kept: tuple[Version, ...] = ()
     drops: frozenset[bytes] = frozenset()
+    generation: int = 0  # of the register from which they are brought
 
 
 class FillSpill(msgspec.Struct, frozen=True, kw_only=True):
-    """Stores versions in a spill register that has never been written.
+    """Stores versions in a spill register, or kept ones in an overflow register, that has never been written.
 
     It has no effect after the hybrid time `until_ms`. By then the register may have been filled, emptied and purged,
     and would look new again.
     """
 
-    versions: tuple[Version, ...]
+    versions: tuple[Version, ...] = ()
+    kept: tuple[Version, ...] = ()
+    generation: int = 0  # of the record
     until_ms: int
 
 
@@ -81,18 +85,20 @@ def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyS
     match mutation:
         case MoveVersions():
             return _move_versions(mutation, base, ballot)
-        case FillSpill(versions=versions, until_ms=until_ms):
+        case FillSpill():
             is_new = not base.ring  # every write leaves an entry in the op ring
-            return KeyState(versions=versions) if is_new and ballot.hlc <= until_ms else None
+            if not is_new or ballot.hlc > mutation.until_ms:
+                return None
+            return KeyState(mutation.versions, kept=mutation.kept, generation=mutation.generation)
         case CloseSpill(empty=False):
             # An edge above all versions freezes them.
-            if spilled is not None or not base.versions:
+            if spilled is not None or not base.held:
                 return None
             return replace(base, spilled=Spilled(LAST_ORDER, LAST_ORDER, ballot))
         case CloseSpill():
-            if spilled is None or not base.versions:
+            if spilled is None or not base.held:
                 return None
-            return replace(base, versions=())
+            return replace(base, versions=(), kept=())
 
 
 def _move_versions(step: MoveVersions, base: KeyState, ballot: Ballot) -> KeyState | None:
@@ -109,7 +115,13 @@ def _move_versions(step: MoveVersions, base: KeyState, ballot: Ballot) -> KeySta
     ]
     versions.sort(key=lambda version: version.order, reverse=True)
     spilled = None if step.spilled is None else replace(step.spilled, changed=ballot)
-    moved = replace(base, versions=tuple(versions), spilled=spilled)
+    moved = replace(
+        base,
+        versions=tuple(versions),
+        spilled=spilled,
+        kept=step.brings_kept + base.kept,
+        generation=max(base.generation, step.generation),
+    )
     return spill_late_version(moved, ballot)
 
 
@@ -122,7 +134,7 @@ def spill_when_long(state: KeyState, ballot: Ballot) -> KeyState:
     if len(state.versions) == 1 or (spilled is not None and spilled.move is not Move.NONE):
         return state
     kept = KEPT_VERSIONS
-    if _body_bytes(state.versions) > MOST_BODY_BYTES:
+    if body_bytes(state.versions) > MOST_BODY_BYTES:
         kept = 1  # the inline data is large, so only the newest named version stays
     elif len(state.versions) <= MOST_VERSIONS:
         return state
@@ -154,15 +166,16 @@ def must_join(late: Version, spill: KeyState) -> bool:
     `spill` is the newest spill register that begins below the late version. If it also has a newer version, the late
     one must join it, because ranges may not overlap. It also joins if it fits, so that registers do not stay small.
     """
-    return late.order < spill.versions[0].order or _fit_one_register((late, *spill.versions))
+    highest = max(version.order for version in spill.held)
+    return late.order <= highest or _fit_one_register((late, *spill.held))
 
 
 def _fit_one_register(versions: Sequence[Version]) -> bool:
     """Returns whether these versions are within the limits on the number and the body rows of one register."""
-    return len(versions) <= MOST_VERSIONS and _body_bytes(versions) <= MOST_BODY_BYTES
+    return len(versions) <= MOST_VERSIONS and body_bytes(versions) <= MOST_BODY_BYTES
 
 
-def _body_bytes(versions: Sequence[Version]) -> int:
+def body_bytes(versions: Sequence[Version]) -> int:
     """Returns the total size of the body rows of these versions."""
     return sum(version.body.size for version in versions if version.body is not None)
 
@@ -200,18 +213,29 @@ def find_by_foreign_id(state: KeyState, foreign_id: bytes) -> Version | None:
     return next((version for version in state.versions if version.foreign_id == foreign_id), None)
 
 
-def has_moved(version: Version, state: KeyState) -> bool:
-    """Returns whether a version that `state` lacks may be in a spill register, rather than deleted."""
-    return is_spilled(version.version_id, state)
+def has_moved(version: Version, state: KeyState, *, has_gap: bool = False) -> bool:
+    """Returns whether a version that `state` lacks may be in another register, rather than deleted.
+
+    `version` is as the preceding state had it, or with `has_gap`, as some earlier state did.
+    """
+    if version.ended:
+        is_here = any(other.version_ballot == version.version_ballot for other in state.kept)
+        return not is_here and (state.overflow is not None or is_closed(state))
+    return is_spilled(version.version_id, state) or (has_gap and state.overflow is not None)
+
+
+def is_closed(state: KeyState) -> bool:
+    """Returns whether the state is that of a spill register whose versions are frozen, or have returned."""
+    return state.spilled is not None and state.spilled.below == LAST_ORDER
 
 
 def may_have_moved(upload: UploadId, state: KeyState) -> bool:
-    """Returns whether the version created by a closed upload may be in a spill register."""
-    if state.spilled is None:
+    """Returns whether the version created by a closed upload may be in another register."""
+    if not state.has_other_registers:
         return False
     for done in state.done:
         if done.upload_id == upload:
-            return is_spilled(done.version_id, state)
+            return state.overflow is not None or is_spilled(done.version_id, state)
     return len(state.done) == DONE_KEPT  # its completion may have been evicted from `done`
 
 
@@ -241,6 +265,10 @@ def may_delete(version_id: bytes | None, state: KeyState) -> bool:
 
 def may_change(version_ballot: Ballot, state: KeyState) -> bool:
     """Returns whether the version with this ballot may be modified in this register, and cannot be in another."""
+    for index, version in enumerate(state.kept):
+        if version.version_ballot == version_ballot:
+            leaving = 0 if state.overflow is None else state.overflow.leaving
+            return index < len(state.kept) - leaving and not is_closed(state)
     if state.spilled is None:
         return True
     edge = state.spilled.edge

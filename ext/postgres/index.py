@@ -6,7 +6,7 @@ from typing import Any
 
 from cluster.base.ids import BucketId
 from cluster.engine.index.check import SqlChecks
-from cluster.engine.index.totals import total_suffix
+from cluster.engine.index.totals import total_suffix, unpack_total
 from cluster.register.counts import NO_COUNTS, Counts, add_counts
 from ext.postgres.connections import PgSession, SessionPool, fetch_rows, translating_errors
 from ext.postgres.dialect import translate_query
@@ -48,7 +48,7 @@ class PostgresIndex(SqlChecks[_Queries]):
         """See IndexReads."""
         keys = [[bucket + total_suffix(tag) for tag in tags] for bucket in buckets]
         rows = self._among(_TOTALS, [key for bucket_keys in keys for key in bucket_keys])
-        totals = {key: Counts(*counts) for key, *counts in rows}
+        totals = {key: unpack_total(Counts(*counts)) for key, *counts in rows}
         return [
             add_counts(totals.get(key, NO_COUNTS) for key in bucket_keys) for bucket_keys in keys
         ]

@@ -15,6 +15,13 @@ from ext.postgres.dialect import translate_tables
 
 _VERSION = 1  # of the tables below; those of the index have their own
 _TO_ADD, _TO_SUBTRACT = total_statements("{bucket} || convert_to(({tag})::text, 'UTF8')")
+# Each opening defines it again, because earlier versions did not count what only snapshots hold.
+UPDATE_TOTALS = f"""
+CREATE OR REPLACE FUNCTION update_totals() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    IF old.numbers <> 0 OR old.tiered <> 0 THEN {_TO_SUBTRACT} END IF;
+    IF new.numbers <> 0 OR new.tiered <> 0 THEN {_TO_ADD} END IF;
+    RETURN NULL;
+END $$;"""
 _TABLES = f"""
 CREATE TABLE storectl_drive(version integer NOT NULL, index_version integer NOT NULL, id bytea NOT NULL,
                             format bytea NOT NULL, owner bytea);
@@ -23,11 +30,7 @@ CREATE TABLE block(data_id bytea, position bigint, number bigint, crcs bytea NOT
 ALTER TABLE block ALTER data SET STORAGE EXTERNAL;  -- uncompressed, so that a range is read without the rest
 CREATE TABLE loose(data_id bytea, position bigint, PRIMARY KEY(data_id, position));
 
-CREATE FUNCTION update_totals() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-    IF old.numbers <> 0 THEN {_TO_SUBTRACT} END IF;
-    IF new.numbers <> 0 THEN {_TO_ADD} END IF;
-    RETURN NULL;
-END $$;
+{UPDATE_TOTALS}
 CREATE TRIGGER update_totals AFTER INSERT OR DELETE OR UPDATE OF numbers ON head
 FOR EACH ROW EXECUTE FUNCTION update_totals();
 

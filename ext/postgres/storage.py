@@ -32,7 +32,7 @@ from ext.postgres.connections import (
 )
 from ext.postgres.dialect import render_literal, translate_batch
 from ext.postgres.index import PostgresIndex
-from ext.postgres.schema import read_identity_row
+from ext.postgres.schema import UPDATE_TOTALS, read_identity_row
 
 # The first key is "STCT". The wait lets the server end the session of a node that has just been killed.
 _LOCK = """
@@ -106,6 +106,7 @@ class PostgresStorage:
             ) from None
         self._check_identity(opening)
         self._writer.execute("UPDATE storectl_drive SET owner = $1", (self._claim.token,))
+        self._writer.execute(UPDATE_TOTALS.encode())
         self._claim.is_stored = True
 
     def _check_identity(self, opening: DriveOpening) -> None:

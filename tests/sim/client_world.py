@@ -15,6 +15,7 @@ from cluster.objects.model import BodySummary, PartChoice
 from cluster.objects.read.source import object_source
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import Limits
+from cluster.register.eras import ANY_EPOCH
 from cluster.register.keys import is_part, owner_row
 from cluster.register.records import decode_parts
 from tests.support.sim.checkers import ViolationError
@@ -27,7 +28,6 @@ KEYS = (b"a", b"b", b"c")
 SIZES = (100, 20_000, 70_000, 150_000)
 LIMITS = Limits(op_ttl_ms=2_000, max_put_ms=5_000, ceiling_lease_ms=1000)
 SHAPES = (*CLUSTERS, Shape())
-ANY_EPOCH = 1 << 62
 
 
 def make_plan(rng: Random, shape: Shape | None = None) -> Plan:
@@ -175,11 +175,11 @@ class ClientWorld(ScriptedCluster):
             drive.faults.full = False
         await self.settle()
 
-    async def close_uploads(self) -> None:
+    async def close_uploads(self, keys=KEYS) -> None:
         """Aborts all open uploads, because their data is not collected until they are closed."""
         store = self.processes[self.nodes[0]].store
         bucket = await with_retries(lambda: store.get_bucket("sim"))
-        for key in KEYS:
+        for key in keys:
             listing = partial(store.list_uploads, bucket, prefix=key, start=key, limit=1000)
             for found in (await with_retries(listing))[0]:
                 with contextlib.suppress(NotFoundError):

@@ -3,6 +3,9 @@
 Triggers on the tables `head` and `heal` maintain them, so no write can change a row without changing the total. A
 bucket has a total for each tag of its rows. Its key is the bucket's id, followed by the tag in decimal unless that is
 0.
+
+A bucket cannot have both snapshots and versions on a tier. So the columns for tiered bytes also hold the bytes that
+only snapshots keep, as a negative number.
 """
 
 from collections.abc import Sequence
@@ -11,13 +14,14 @@ from typing import Any
 
 import apsw
 import msgspec
+from msgspec.structs import replace
 
 from cluster.base.ids import BucketId
 from cluster.engine.index.rows import MOVING
 from cluster.register.counts import Counts
 from cluster.register.holdings import TAG_SHIFT
 
-_TOTALS = Counts.__struct_fields__
+_TOTALS = tuple(name for name in Counts.__struct_fields__ if name != "kept_bytes")
 # `concat` stands for the way in which a dialect appends a number's digits to bytes.
 _KEY = f"CASE WHEN {{0}}.flags >> {TAG_SHIFT} = 0 THEN substr({{0}}.row, 1, 16) ELSE {{concat}} END"
 SQLITE_CONCAT = "CAST({bucket} || ({tag}) AS BLOB)"
@@ -53,16 +57,15 @@ ON CONFLICT(bucket) DO UPDATE SET {_INCREMENTS};
 """
     subtract = f"""
 UPDATE usage SET {_DECREMENTS.format("old")} WHERE bucket = {key("old")};
-DELETE FROM usage WHERE bucket = {key("old")} AND versions + delete_markers + uploads = 0;
+DELETE FROM usage WHERE bucket = {key("old")} AND versions + delete_markers + uploads = 0 AND tiered_bytes = 0;
 """
     return add, subtract
 
 
 _TO_ADD, _TO_SUBTRACT = total_statements(SQLITE_CONCAT)
-_ADD = (
-    f"CREATE TEMP TRIGGER add_counts AFTER INSERT ON main.head WHEN new.numbers BEGIN {_TO_ADD} END"
-)
-_SUBTRACT = f"CREATE TEMP TRIGGER subtract_counts AFTER DELETE ON main.head WHEN old.numbers BEGIN {_TO_SUBTRACT} END"
+_ADD = f"CREATE TEMP TRIGGER add_counts AFTER INSERT ON main.head WHEN new.numbers OR new.tiered BEGIN {_TO_ADD} END"
+_SUBTRACT = f"""
+CREATE TEMP TRIGGER subtract_counts AFTER DELETE ON main.head WHEN old.numbers OR old.tiered BEGIN {_TO_SUBTRACT} END"""
 QUEUED_REPAIRS = "queued_repairs"  # control value: the number of rows in `heal`
 QUEUED_MOVES = "queued_moves"  # control value: how many of them have the reason MOVING
 _COUNT_REPAIRS = """
@@ -78,7 +81,7 @@ SELECT json_group_array(json(counts) ORDER BY number) FROM (
     LEFT JOIN usage ON bucket = unhex(buckets.value || tags.value) GROUP BY buckets.key)"""
 COMPARE_TOTALS = f"""
 SELECT (SELECT {", ".join(f"sum({total})" for total in _TOTALS)} FROM usage)
-    IS (SELECT {", ".join(f"sum({term})" for term in _OF_A_ROW).format("head")} FROM head WHERE numbers)"""
+    IS (SELECT {", ".join(f"sum({term})" for term in _OF_A_ROW).format("head")} FROM head WHERE numbers OR tiered)"""
 _decoder = msgspec.json.Decoder(list[Counts])
 
 
@@ -106,7 +109,15 @@ def pack_counts(counts: Counts) -> tuple[int, int, int, int]:
     numbers = (
         counts.objects | counts.versions << 1 | counts.delete_markers << 17 | counts.uploads << 33
     )
-    return numbers, counts.bytes, counts.quota_bytes - counts.bytes, counts.tiered_bytes
+    surplus = counts.quota_bytes - counts.bytes
+    return numbers, counts.bytes, surplus, counts.tiered_bytes - counts.kept_bytes
+
+
+def unpack_total(stored: Counts) -> Counts:
+    """Returns the counts for a sum of rows of the table `usage`."""
+    if stored.tiered_bytes >= 0:
+        return stored
+    return replace(stored, tiered_bytes=0, kept_bytes=-stored.tiered_bytes)
 
 
 def total_suffix(tag: int) -> bytes:
@@ -122,4 +133,4 @@ def read_totals(
     suffixes_json = msgspec.json.encode([total_suffix(tag).hex() for tag in tags]).decode()
     with closing(db.execute(_READ, (buckets_json, suffixes_json))) as cursor:
         result: Any = next(cursor)
-    return _decoder.decode(result[0])
+    return [unpack_total(stored) for stored in _decoder.decode(result[0])]

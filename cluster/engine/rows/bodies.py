@@ -72,7 +72,7 @@ class RowBodies:
         if write.drop_bodies:
             self._drop_unreferenced(row, old, write)
         rowids = row.body_rowids
-        for version in write.register.state.versions:
+        for version in write.register.state.held:
             body = version.body
             if body is not None and body.id not in rowids and body.id in write.message.bodies:
                 data = write.message.bodies[body.id]
@@ -96,7 +96,7 @@ class RowBodies:
 
         Part lists are kept until the new state is chosen, because only then may the data that they list be collected.
         """
-        for version in old.versions:
+        for version in old.held:
             body = version.body
             if body is None or body.id not in write.drop_bodies:
                 continue

@@ -163,7 +163,7 @@ def _list_parts(head: HeadRow, index: IndexReads) -> Iterator[Part]:
     This includes a part list that an undecided state has dropped, because that state may not be chosen.
     """
     with suppress(msgspec.DecodeError):
-        versions = decode_state(head.state).versions
+        versions = decode_state(head.state).held
         yield from (part for version in versions for part in version.parts)
         inline = {
             version.body.id

@@ -39,6 +39,7 @@ from cluster.register.messages import (
     CHANGES,
     CHOSEN,
     GONE,
+    KEPT,
     LIVE,
     WITHDRAWN,
     Failed,
@@ -549,16 +550,18 @@ def _head_row(key: RowKey, register: Register, encoded: bytes, row: Row) -> Head
 def _flags_of(register: Register) -> int:
     """Returns the flags by which the index selects rows without decoding their states.
 
-    LIVE means that the newest version is an object, and GONE that the key has neither versions nor uploads. CHANGES
-    means that the state holds changes for the change feed.
+    LIVE means that the newest version is an object, and GONE that the state is a tombstone. CHANGES means that it
+    holds changes for the change feed, and KEPT that it holds something only for snapshots.
     """
     state = register.state
     if state.versions:
         flags = 0 if state.versions[0].delete_marker else LIVE
     else:
-        flags = 0 if state.uploads else GONE
+        flags = GONE if state.is_tombstone else 0
     if register.chosen:
         flags |= CHOSEN
     if state.changes:
         flags |= CHANGES
+    if state.generation and state.serves_snapshots:
+        flags |= KEPT
     return flags

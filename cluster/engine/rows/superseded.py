@@ -73,8 +73,12 @@ class SupersededData:
 
     def _discard_removed_data(self, row: Row, chosen: KeyState) -> None:
         """Discards the data that the record itself has referred to, and no longer does."""
-        # A superseded version was not necessarily deleted. It may have moved to a spill register.
-        deleted = [version for version in row.superseded if not has_moved(version, chosen)]
+        # A superseded version was not necessarily deleted. It may have moved to another register.
+        deleted = [
+            version
+            for version in row.superseded
+            if not has_moved(version, chosen, has_gap=row.has_gap)
+        ]
         removed = {part.data_id for version in deleted for part in version.parts}
         # If the drive has missed states, only the op ring tells what they removed.
         operations = chosen.ring if row.has_gap else chosen.ring[-1:]
@@ -96,7 +100,7 @@ class SupersededData:
                 continue  # the state that dropped the list was never chosen
             # The parts must stay if the state that added the list was never chosen, or if the version moved.
             is_needed = body.id in row.body_rowids or upload in still_open
-            if is_needed or has_moved(version, chosen.state):
+            if is_needed or has_moved(version, chosen.state, has_gap=row.has_gap):
                 self._commits.batch.drop_bodies.add(rowid)
                 self._commits.schedule()
             else:
@@ -205,7 +209,7 @@ class SupersededData:
             return
         data = set(record_data(state)).union(*(applied.removed for applied in state.ring))
         self.discard(data - referred)
-        parts = [part for version in state.versions for part in version.parts]
+        parts = [part for version in state.held for part in version.parts]
         self._reference_checks.on_unreferenced(stored.row, parts, referred, upload, chosen)
         self._commits.batch.delete_head(stored.row)
         self._on_deleted(stored.row)
@@ -214,7 +218,7 @@ class SupersededData:
 
 def _find_made_by(upload: UploadId, state: KeyState) -> Version | None:
     """Returns the version that the completion of an upload has created, if the state has it."""
-    return next((version for version in state.versions if version.upload_id == upload), None)
+    return next((version for version in state.held if version.upload_id == upload), None)
 
 
 def _part_list_of(version: Version | None) -> BodyId | None:
@@ -232,7 +236,7 @@ def _find_recoded(state: KeyState) -> set[DataId]:
     # A copy is a part that the last change has added to a version that is older than that change.
     has_copy = any(
         part.intro == last.ballot and version.version_ballot < last.ballot
-        for version in state.versions
+        for version in state.held
         for part in version.parts
     )
     return set(last.removed) if has_copy else set()

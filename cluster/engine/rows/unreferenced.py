@@ -30,6 +30,7 @@ from cluster.register.keys import (
     MAX_PART_NUMBER,
     bucket_of,
     is_part,
+    overflows_of,
     part_row,
     part_upload,
     spills_from,
@@ -46,6 +47,7 @@ _STEP_PAGES = 32
 _STEP_SECONDS = 0.25
 _PAUSE_FACTOR = 10
 _SPILLS_READ = 64  # spill registers read per key for one page of bodies
+_OVERFLOWS_READ = 32  # a body that is in none of these gets a reference check, which reads all
 _LAST_MS = (1 << 48) - 1  # the latest time that a data id can have
 _SOON_MS = 60_000  # a version is usually committed within this time of its data
 
@@ -273,10 +275,13 @@ def _without_referenced(
     unreferenced = bodies - record_data(state)
     if unreferenced:
         unreferenced -= _read_named_data(head, index)
-    if unreferenced and state.spilled is not None:
+    if unreferenced and state.has_other_registers:
         # Spill registers sort newest first, so the scan begins at the latest time at which a body was likely committed.
         ballot = Ballot(data_id_hlc(max(unreferenced)) + _SOON_MS, 0, 0)
-        for spill in index.scan_heads(*spills_from(head.row, ballot.pack()), _SPILLS_READ):
+        spills = index.scan_heads(*spills_from(head.row, ballot.pack()), _SPILLS_READ)
+        if state.overflow is not None:
+            spills = [*spills, *index.scan_heads(*overflows_of(head.row), _OVERFLOWS_READ)]
+        for spill in spills:
             if spill.flags & CHOSEN:
                 unreferenced -= _read_named_data(spill, index)
     if unreferenced and state.uploads:

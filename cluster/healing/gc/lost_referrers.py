@@ -41,7 +41,7 @@ async def restore_referrers(registers: RegisterClient, bucket: BucketSummary) ->
 
 def _may_have_references(state: KeyState) -> bool:
     """Returns whether a key has parts: in its record, in an open upload, or in the registers of older versions."""
-    return bool(state.names_data or state.uploads or state.spilled)
+    return bool(state.names_data or state.uploads or state.has_other_registers)
 
 
 async def _restore_key(registers: RegisterClient, row: RowKey) -> None:

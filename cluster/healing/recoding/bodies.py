@@ -4,7 +4,7 @@ The stored bytes are copied as they are, so an encrypted body needs no key. The 
 attributes, and no change is announced. A copy replaces its original only if all its shards are durable.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager
 from functools import partial
 
@@ -21,7 +21,8 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import BodySummary, PutRequest
 from cluster.objects.read.get import StoredObject
 from cluster.objects.read.source import ObjectSource, body_source
-from cluster.objects.spill.registers import change_version
+from cluster.objects.spill.overflow import finish_overflow
+from cluster.objects.spill.registers import change_version, finish_move
 from cluster.objects.write.moved_shards import require_in_place
 from cluster.objects.write.refused import CommitWatch, give_up_body
 from cluster.objects.write.sharded_put import store_shards
@@ -154,14 +155,14 @@ class BodyRecoder:
         )
         return mutation, bodies
 
-    def _commit(
+    async def _commit(
         self,
         version: Version,
         mutation: ReplacePart | ReplacePartList,
         bodies: Mapping[BodyId, bytes],
         first_layout: Layout,
         copies: Collection[Part],
-    ) -> Awaitable[Committed]:
+    ) -> Committed:
         """Commits the mutation to the register that holds the version now.
 
         It fails if a drive with a shard of the `copies` has been replaced since `first_layout`, in which they were
@@ -172,9 +173,13 @@ class BodyRecoder:
         owner = owner_row(self._ref.row)
         revise = partial(require_in_place, self._context, owner, first_layout, copies)
         if is_part(ref.row):
-            return registers.commit(ref, mutation, revise=revise)
+            return await registers.commit(ref, mutation, revise=revise)
         key_ref = replace(ref, row=owner)
-        return change_version(
+        if version.ended:  # it has no id of its own, and is recoded where it was found
+            await finish_overflow(registers, key_ref)
+            await finish_move(registers, key_ref)
+            return await registers.commit(ref, mutation, bodies=bodies, revise=revise)
+        return await change_version(
             registers, key_ref, version.version_id, mutation, (), bodies=bodies, revise=revise
         )
 

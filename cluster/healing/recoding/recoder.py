@@ -299,7 +299,7 @@ class Recoder:
         throttle = self._switch.throttle(scan.drive.drive_id)
         recoder = BodyRecoder(context, ref, throttle, self._settings.limits.max_put_ms, on_recoded)
         is_chosen_outdated = False
-        for version in (await context.registers.read(ref)).state.versions:
+        for version in (await context.registers.read(ref)).state.held:
             try:
                 is_chosen_outdated |= await recoder.recode(version)
             except (UnreadableBodyError, StorageFullError) as error:

@@ -19,9 +19,9 @@ from cluster.register.keys import (
     MAX_PART_NUMBER,
     bucket_of,
     is_segment,
+    other_registers_of,
     owner_row,
     part_row,
-    spills_from,
 )
 from cluster.register.records import KeyState, Part, SharedBody, Version, decode_parts
 from cluster.register.shared import is_shared
@@ -156,7 +156,7 @@ async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> se
         except QuorumError:
             lost.append(LostData(row, copier.locate(row)))
         else:
-            for version in state.versions:
+            for version in state.held:
                 if version.body is not None and await copier.is_body_lost(row, version.body):
                     lost.append(LostData(row, copier.locate(row), version))  # noqa: PERF401 - it may be cancelled
         del lost[limit:]
@@ -174,7 +174,7 @@ async def _find_users(
     users: list[tuple[RowKey, Version, Part]] = []
 
     async def search(row: RowKey, state: KeyState) -> None:
-        for version in state.versions:
+        for version in state.held:
             parts = version.parts
             if version.body is not None and version.body.count:
                 data = await registers.read_body(healing_ref(row), version.body)
@@ -184,7 +184,7 @@ async def _find_users(
     own = (await registers.read(ref)).state
     bucket = bucket_of(ref.row)
     await search(ref.row, own)
-    spans = [spills_from(ref.row)] if own.spilled is not None else []
+    spans = [other_registers_of(ref.row)] if own.has_other_registers else []
     spans += [
         (
             part_row(bucket, upload.upload_id, 0),

@@ -86,7 +86,7 @@ class Survey:
             (owner_row(row.row), version, await self._parts_of(row, version))
             for row in rows
             if not is_part(row.row) and not is_shared(row.row)
-            for version in decode_state(row.encoded).versions
+            for version in decode_state(row.encoded).held
         ]
         all_parts = [owned for _, _, parts in versions for owned in parts or ()]
         shards = await self._count_shards(all_parts)

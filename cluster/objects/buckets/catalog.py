@@ -30,6 +30,7 @@ from cluster.base.errors import (
     BucketDeletedError,
     ExistsError,
     FencedWriteError,
+    HasSnapshotsError,
     NotEmptyError,
     NotFoundError,
     OutcomeUnknownError,
@@ -50,16 +51,29 @@ from cluster.objects.buckets.deletion import Deletions
 from cluster.objects.buckets.fence import fence_cover
 from cluster.objects.buckets.records import (
     BucketRecord,
+    make_bucket,
+    pack_epoch,
     read_bucket,
     read_era,
     record_ref,
     scan_buckets,
+    summarize,
     write_bucket,
 )
-from cluster.objects.model import Bucket, BucketSummary, Quota, Sharing, Versioning
+from cluster.objects.model import (
+    Bucket,
+    BucketSummary,
+    Quota,
+    Sharing,
+    SnapshotKind,
+    Snapshots,
+    SnapshotView,
+    Versioning,
+)
 from cluster.objects.record_cache import RecordCache
+from cluster.objects.snapshots.names import SUFFIX, parse_readable_name, readable_name
 from cluster.register.changes import Resubscribe
-from cluster.register.eras import any_revision, next_bucket_epoch, pack_bucket_epoch
+from cluster.register.eras import first_epoch_of, generation_of, next_bucket_epoch
 from cluster.register.messages import Fence
 from cluster.register.mutations import Absent, HeadIs
 from cluster.register.records import VersionOutline
@@ -67,6 +81,7 @@ from cluster.register.records import VersionOutline
 _CACHE_BYTES = 32 * MIB  # for whole records, and as much for summaries
 _BUCKET_BYTES = 1000  # of a cached record in memory, without its attributes and subscriptions
 _SUMMARY_BYTES = 500
+_SNAPSHOT_BYTES = 250
 _PAGE_BUCKETS = 256
 _PAGE_BYTES = MIB  # a page of whole records ends with the one that reaches this size
 MAX_FENCES = 8  # how many consecutive fences one operation retries past
@@ -123,6 +138,7 @@ class Buckets:
         self._change_locks = FairLocks()
         self._observers: list[Callable[[Bucket], None]] = []
         self._era = 0  # an era that began before any later read of a record
+        registers.outlast_fence = self._outlast_fence
 
     async def retry_after_fence[T](
         self, bucket: Bucket, operation: Callable[[Bucket], Awaitable[T]]
@@ -149,6 +165,20 @@ class Buckets:
                     await self.renew(bucket)
                 raise
         raise UnavailableError(f"bucket {bucket.name} keeps being changed by other requests")
+
+    async def _outlast_fence(self, ref: RegisterRef) -> RegisterRef | None:
+        """Returns the address with which a write may go on after a fence, if that only concerns snapshots."""
+        before = ref.bucket
+        if not isinstance(before, Bucket):
+            return None
+        era = self._era = max(self._era, await read_era(self._registers))
+        record, _ = await self._find(before.name)
+        now = make_bucket(before.name, record, era)
+        if record.deleting or record.snapshots is None or now.bucket_id != before.bucket_id:
+            return None
+        if (now.versioning, now.subscriptions) != (before.versioning, before.subscriptions):
+            return None
+        return RegisterRef(ref.row, now.epoch, now)
 
     async def create(
         self,
@@ -184,7 +214,7 @@ class Buckets:
             await write_bucket(self._registers, name, record, Absent())
         except PreconditionError:
             raise ExistsError(f"bucket {name} exists") from None
-        return _bucket(name, record, self._era)
+        return make_bucket(name, record, self._era)
 
     def require_free_space(self) -> None:
         """See Objects.require_space_for_buckets."""
@@ -213,13 +243,15 @@ class Buckets:
 
     async def _read(self, name: str, layout_epoch: int) -> Bucket:
         """Reads a bucket's record into the cache. `layout_epoch` is from before the lookup."""
+        if name.endswith(SUFFIX) and (view := await self._find_snapshot(name)) is not None:
+            return view
         for _ in range(_MAX_TRIES):
             era = self._era
             record, version_ballot = await self._find(name)
             if not record.deleting:
-                bucket = _bucket(name, record, era)
+                bucket = make_bucket(name, record, era)
                 ref = record_ref(self._registers, name)
-                cached = replace(bucket, epoch=pack_bucket_epoch(era, record.epoch), is_cached=True)
+                cached = replace(bucket, epoch=pack_epoch(record, era), is_cached=True)
                 known = _KnownBucket(
                     version_ballot,
                     bucket,
@@ -230,7 +262,7 @@ class Buckets:
                 )
                 size = _estimate_size(bucket)
                 self._known.put(name, known, size)
-                summary = _KnownSummary(version_ballot, _summarize(bucket), size)
+                summary = _KnownSummary(version_ballot, summarize(bucket), size)
                 self._summaries.put(name, summary, _SUMMARY_BYTES)
                 for observer in self._observers:
                     observer(bucket)
@@ -238,6 +270,24 @@ class Buckets:
             if await self._deletions.finish(name, record, version_ballot):
                 raise BucketDeletedError(name)
         raise UnavailableError(f"bucket {name} is being deleted")
+
+    async def _find_snapshot(self, name: str) -> Bucket | None:
+        """Returns the read-only bucket for the snapshot that is readable under this name, if there is one."""
+        parsed = parse_readable_name(name)
+        if parsed is None:
+            return None
+        names = [parsed.stem]
+        if parsed.may_be_cut:
+            similar = await self.list(prefix=parsed.stem)
+            names = [one.name for one in similar if one.bucket_id.startswith(parsed.id_start)]
+        for bucket_name in names:
+            with contextlib.suppress(NotFoundError):
+                bucket = await self.get(bucket_name)
+                for snapshot in (bucket.snapshots or Snapshots()).taken:
+                    is_meant = snapshot.generation == parsed.generation and bucket.view is None
+                    if is_meant and readable_name(bucket, snapshot) == name:
+                        return replace(bucket, name=name, view=SnapshotView(bucket.name, snapshot))
+        return None
 
     async def _cancel_change(self, known: _KnownBucket) -> None:
         """Tries to remove the mark of an unfinished change. If that change is still running, it begins again."""
@@ -318,7 +368,7 @@ class Buckets:
             known = self._summaries.get(name)
             if known is not None and known.version_ballot == version_ballot:
                 return known.summary
-            return _summarize(await self._read(name, self._layout().epoch))
+            return summarize(await self._read(name, self._layout().epoch))
 
     async def read_page(self, after: str) -> Sequence[Bucket]:
         """Returns about a MiB of the buckets whose names follow `after`, sorted by name, or none if there are none."""
@@ -363,8 +413,8 @@ class Buckets:
             return replace(record, versioning=versioning, epoch=next_bucket_epoch(record.epoch))
 
         record, era = await self._change_record(bucket, change)
-        await self._fence(bucket.name, record)
-        return _bucket(bucket.name, record, era)
+        await self._fence(bucket, record.epoch)
+        return make_bucket(bucket.name, record, era)
 
     async def change_attributes(
         self, bucket: Bucket, change: Callable[[bytes], bytes], resubscribe: Resubscribe | None
@@ -389,8 +439,8 @@ class Buckets:
 
         record, era = await self._change_record(bucket, change_record)
         if resubscribe is not None and resubscribe.subscriptions:
-            await self._fence(bucket.name, record)
-        return _bucket(bucket.name, record, era)
+            await self._fence(bucket, record.epoch)
+        return make_bucket(bucket.name, record, era)
 
     async def set_quota(self, bucket: BucketSummary, quota: Quota | None) -> None:
         """Replaces the quota of a bucket. Raises NotFoundError("bucket"), UnavailableError."""
@@ -400,13 +450,46 @@ class Buckets:
         """Sets where and whether a bucket deduplicates. Raises NotFoundError("bucket"), UnavailableError."""
         await self._change_record(bucket, lambda record: replace(record, sharing=sharing))
 
+    async def change_snapshots(
+        self, bucket: BucketSummary, change: Callable[[Snapshots, int], Snapshots]
+    ) -> Bucket:
+        """Replaces the snapshots of a bucket by what `change` returns for them and for the present generation.
+
+        A snapshot that is taken or removed ends that generation. The first step of the change has already refused all
+        cached records, so a write that begins after one of the new generation has ended belongs to that, too. The fence
+        afterwards refuses the running writes of the old generation, which then go on in the new one (I44).
+
+        `change` may be called several times. Raises its errors, NotFoundError("bucket"), and UnavailableError.
+        """
+        ends_generation = False
+
+        def change_record(record: BucketRecord) -> BucketRecord:
+            nonlocal ends_generation
+            old = record.snapshots or Snapshots()
+            new = change(old, generation_of(record.epoch))
+            ends_generation = new.taken != old.taken
+            if new == old:
+                return record
+            epoch = next_bucket_epoch(record.epoch) if ends_generation else record.epoch
+            return replace(record, snapshots=new, epoch=epoch)
+
+        record, era = await self._change_record(bucket, change_record)
+        changed = make_bucket(bucket.name, record, era)
+        if ends_generation:
+            await self.fence_generation(changed)
+        return changed
+
+    async def fence_generation(self, bucket: Bucket) -> None:
+        """Makes the drives refuse the requests of a bucket's earlier generations. Raises QuorumError."""
+        await self._fence(bucket, first_epoch_of(generation_of(bucket.epoch)))
+
     async def _change_record(
         self, bucket: BucketSummary, change: Callable[[BucketRecord], BucketRecord]
     ) -> tuple[BucketRecord, int]:
         """Applies `change` to the record of a bucket, in the three steps of this module's docstring.
 
-        Returns the resulting record, and an era that began before it was read, as `_bucket` needs them. `change` may be
-        called several times. If it changes nothing, nothing is written.
+        Returns the resulting record, and an era that began before it was read, as `make_bucket` needs them. `change`
+        may be called several times. If it changes nothing, nothing is written.
         """
         name = bucket.name
         known = self._summaries.get(name)
@@ -434,20 +517,20 @@ class Buckets:
                         version_ballot = await write_bucket(
                             self._registers, name, marked, HeadIs(version_ballot=version_ballot)
                         )
-                    await self._fence(name, marked)
+                    await self._fence(bucket, marked.epoch)
                     await write_bucket(
                         self._registers, name, changed, HeadIs(version_ballot=version_ballot)
                     )
                     return changed, era
         raise UnavailableError(f"bucket {name} is being changed")
 
-    async def _fence(self, name: str, record: BucketRecord) -> None:
+    async def _fence(self, bucket: BucketSummary, epoch: int) -> None:
         """Makes the drives of all partitions refuse requests that rely on an earlier record of the bucket.
 
         It tries again for as long as a failure comes with a newer layout. Raises QuorumError.
         """
         registers = self._registers
-        fence = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch)
+        fence = Fence(bucket=bucket.bucket_id, bucket_epoch=epoch)
         while True:
             cover = registers.directory.of_key_space(KeySpace.OBJECTS)
             try:
@@ -455,7 +538,7 @@ class Buckets:
                 break
             except QuorumError:
                 # This fetches a newer layout, if there is one.
-                await registers.read(record_ref(registers, name))
+                await registers.read(record_ref(registers, bucket.name))
                 if registers.layout().epoch == cover.epoch:
                     raise
 
@@ -464,6 +547,7 @@ class Buckets:
 
         Raises:
             NotEmptyError: The bucket has versions or delete markers.
+            HasSnapshotsError: It has snapshots that are not temporary.
             NotFoundError: Another request has already deleted the bucket.
             BucketDeletedError: Another request had begun the deletion, which is now complete.
             OutcomeUnknownError: The bucket may or may not have been deleted.
@@ -476,6 +560,9 @@ class Buckets:
                 if await self._deletions.finish(bucket.name, record, version_ballot):
                     raise BucketDeletedError(bucket.name)
                 continue  # that deletion found the bucket not empty
+            taken = (record.snapshots or Snapshots()).taken
+            if lasting := sum(snapshot.kind is not SnapshotKind.TEMPORARY for snapshot in taken):
+                raise HasSnapshotsError(bucket.name, lasting)
             record = replace(record, deleting=True)
             try:
                 version_ballot = await write_bucket(
@@ -504,31 +591,10 @@ class Buckets:
             raise
 
 
-def _bucket(name: str, record: BucketRecord, era: int) -> Bucket:
-    """Builds a Bucket from its record, which must have been read or written after `era` began."""
-    return Bucket(
-        name=name,
-        bucket_id=record.bucket_id,
-        epoch=any_revision(pack_bucket_epoch(era, record.epoch)),
-        created_ms=record.created_ms,
-        owner=record.owner,
-        attributes=record.attributes,
-        versioning=record.versioning,
-        quota=record.quota,
-        creator=record.creator,
-        sharing=record.sharing,
-        subscriptions=record.subscriptions or (),
-    )
-
-
-def _summarize(bucket: Bucket) -> BucketSummary:
-    fields = {name: getattr(bucket, name) for name in BucketSummary.__struct_fields__}
-    return BucketSummary(**fields)
-
-
 def _estimate_size(bucket: Bucket) -> int:
     """Returns about how many bytes a bucket takes in the cache."""
-    return _BUCKET_BYTES + len(bucket.attributes) + deep_size(bucket.subscriptions)
+    snapshots = _SNAPSHOT_BYTES * len(bucket.keeping.snapshots or ())
+    return _BUCKET_BYTES + len(bucket.attributes) + deep_size(bucket.subscriptions) + snapshots
 
 
 def _first_page(

@@ -10,11 +10,13 @@ from cluster.base.errors import NotFoundError, PreconditionError
 from cluster.base.ids import BucketId, RowKey
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
-from cluster.objects.model import Quota, Sharing, Versioning
+from cluster.objects.model import Bucket, BucketSummary, Quota, Sharing, Snapshots, Versioning
 from cluster.register.changes import Subscription
+from cluster.register.eras import HAS_SNAPSHOTS, any_revision, generation_of, pack_bucket_epoch
 from cluster.register.keys import end_of, system_row
 from cluster.register.mutations import Absent, HeadIs
 from cluster.register.records import VersionOutline, decode_outline
+from cluster.register.snapshots import NO_KEEPING, Keeping
 
 _PREFIX = b"bucket/"
 _ERA = b"bucket-era"  # holds the era as a decimal number; see cluster.register.eras
@@ -36,6 +38,7 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     changing: bool = False  # a change is fencing the drives at `epoch`, so the record must not be used from a cache
     sharing: Sharing | None = None
     subscriptions: tuple[Subscription, ...] | None = None  # None if it has never had any
+    snapshots: Snapshots | None = None  # likewise
 
 
 def record_ref(registers: RegisterClient, name: str) -> RegisterRef:
@@ -49,6 +52,45 @@ _decoder = msgspec.msgpack.Decoder(BucketRecord)
 def decode_bucket(data: bytes) -> BucketRecord:
     """Decodes the document in a bucket's register. Raises msgspec.DecodeError."""
     return _decoder.decode(data)
+
+
+def make_bucket(name: str, record: BucketRecord, era: int) -> Bucket:
+    """Builds a Bucket from its record, which must have been read or written after `era` began."""
+    return Bucket(
+        name=name,
+        bucket_id=record.bucket_id,
+        epoch=any_revision(pack_epoch(record, era)),
+        created_ms=record.created_ms,
+        owner=record.owner,
+        attributes=record.attributes,
+        versioning=record.versioning,
+        quota=record.quota,
+        creator=record.creator,
+        sharing=record.sharing,
+        subscriptions=record.subscriptions or (),
+        uses_snapshots=record.snapshots is not None,
+        snapshots=record.snapshots,
+        keeping=_find_keeping(record),
+    )
+
+
+def summarize(bucket: Bucket) -> BucketSummary:
+    """Returns what a listing shows of a bucket."""
+    fields = {name: getattr(bucket, name) for name in BucketSummary.__struct_fields__}
+    return BucketSummary(**fields)
+
+
+def pack_epoch(record: BucketRecord, era: int) -> int:
+    """Returns the epoch of the requests that rely on exactly this record. See cluster.register.eras."""
+    flag = 0 if record.snapshots is None else HAS_SNAPSHOTS
+    return flag | pack_bucket_epoch(era, record.epoch)
+
+
+def _find_keeping(record: BucketRecord) -> Keeping:
+    if record.snapshots is None:
+        return NO_KEEPING
+    generations = tuple(snapshot.generation for snapshot in record.snapshots.taken)
+    return Keeping(generation_of(record.epoch), generations)
 
 
 def bucket_name(row: RowKey) -> str:

@@ -18,6 +18,14 @@ from cluster.objects.model.listings import (
 )
 from cluster.objects.model.operations import Objects
 from cluster.objects.model.reads import NULL_VERSION, Object, Reader
+from cluster.objects.model.snapshots import (
+    Rewind,
+    Schedule,
+    Snapshot,
+    SnapshotKind,
+    Snapshots,
+    SnapshotView,
+)
 from cluster.objects.model.writes import (
     BodySummary,
     Digest,
@@ -92,8 +100,14 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "Quota",
     "Reader",
     "Resubscribe",
+    "Rewind",
+    "Schedule",
     "Sharing",
     "SizeIs",
+    "Snapshot",
+    "SnapshotKind",
+    "SnapshotView",
+    "Snapshots",
     "Source",
     "Subscription",
     "SummarizeParts",

@@ -5,7 +5,9 @@ import enum
 import msgspec
 
 from cluster.base.ids import BucketId
+from cluster.objects.model.snapshots import Snapshots, SnapshotView
 from cluster.register.changes import Subscription
+from cluster.register.snapshots import NO_KEEPING, Keeping
 
 
 class Versioning(enum.Enum):
@@ -45,6 +47,7 @@ class BucketSummary(msgspec.Struct, frozen=True, kw_only=True):
     quota: Quota | None = None  # None: no quota applies, not even its account's or creator's
     creator: str = ""  # the user whose quota it counts towards; "" if the account created it
     sharing: Sharing | None = None  # None if the bucket has never deduplicated
+    uses_snapshots: bool = False  # whether Bucket.snapshots is set
 
     @property
     def names_versions(self) -> bool:
@@ -58,9 +61,17 @@ class BucketSummary(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Bucket(BucketSummary, frozen=True, kw_only=True):
-    """A snapshot of a bucket's whole record. `epoch` increases with every fence."""
+    """A bucket's whole record, as it was at one time. `epoch` increases with every fence."""
 
     epoch: int
     attributes: bytes  # opaque to the cluster: S3's bucket settings
     is_cached: bool = False  # it is a result of Objects.cached_bucket, and may be stale
     subscriptions: tuple[Subscription, ...] = ()  # to the change feed
+    snapshots: Snapshots | None = None  # None if it has never had a snapshot or a schedule
+    keeping: Keeping = NO_KEEPING  # the same, in the form that its writes need
+    view: SnapshotView | None = None  # if it stands for a snapshot, whose name it then has
+
+    @property
+    def own_name(self) -> str:
+        """The name of the bucket, also if this stands for one of its snapshots."""
+        return self.name if self.view is None else self.view.bucket

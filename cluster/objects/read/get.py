@@ -43,7 +43,9 @@ from cluster.objects.read.piece import Piece, Plain, decode_small
 from cluster.objects.read.tiered import ColdObject, open_copy
 from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.sharing.referrers import body_ref
-from cluster.objects.spill.registers import find_register, locate_version, resolve_version
+from cluster.objects.snapshots.reading import KeyInSnapshot
+from cluster.objects.spill.overflow import list_held
+from cluster.objects.spill.registers import find_register, resolve_version
 from cluster.objects.tier_health import report_loss
 from cluster.register.keys import owner_row
 from cluster.register.mutations import find_version
@@ -71,6 +73,8 @@ async def find_object(
     With `for_reading`, the caller is going to open it, so the shards of a small body are requested with the record.
     """
     ref = context.key_ref(bucket, key)
+    if bucket.view is not None:
+        return await _find_in_snapshot(context, ref, bucket.view.snapshot.generation, version_id)
     if version_id:
         version_id = await resolve_version(context.registers, ref, version_id)
     # Shards that come with the record count against the memory budget only once they are opened.
@@ -99,6 +103,21 @@ async def find_object(
     raise UnavailableError("the object changes faster than it can be read")
 
 
+async def _find_in_snapshot(
+    context: StoreContext, ref: RegisterRef, generation: int, version_id: bytes | None
+) -> Object:
+    state = (await context.registers.read(ref)).state
+    shown = await KeyInSnapshot(context.registers, ref, state, generation).find(version_id)
+    if shown is None:
+        raise NotFoundError("key" if version_id is None else "version")
+    _require_object(shown.version, is_named=version_id is not None)
+    stored = StoredObject(context, shown.ref, shown.version, {})
+    if shown.version.is_cold:  # an empty one, which the check for tiers cannot count
+        return stored.as_cold()
+    await stored.fetch_inline()
+    return stored
+
+
 def choose_version(state: KeyState, version_id: bytes | None) -> Version:
     """Returns the version `version_id`, or the current version if that is None.
 
@@ -107,10 +126,13 @@ def choose_version(state: KeyState, version_id: bytes | None) -> Version:
     version = state.head if version_id is None else find_version(state, version_id or None)
     if version is None:
         raise NotFoundError("key" if version_id is None else "version")
-    if version.delete_marker:
-        asked = version_id is not None
-        raise DeleteMarkerError(version.version_id, version.mtime_ms, asked=asked)
+    _require_object(version, is_named=version_id is not None)
     return version
+
+
+def _require_object(version: Version, *, is_named: bool) -> None:
+    if version.delete_marker:
+        raise DeleteMarkerError(version.version_id, version.mtime_ms, asked=is_named)
 
 
 class StoredObject:
@@ -237,14 +259,13 @@ class StoredObject:
     async def _require_current(self) -> Version:
         """Looks the version up again after a failed read. Raises SupersededError if it no longer exists."""
         try:
-            registers = self._context.registers
-            version_id = self.version.version_id
-            self._ref, state = await locate_version(registers, self._ref, version_id)
+            held = await list_held(self._context.registers, self._ref, self.version.version_id)
         except StaleBucketError:
             # The bucket may still exist. The caller finds out when it retries the lookup.
             raise SupersededError("the bucket was fenced while the version was read") from None
-        for version in state.versions:
+        for ref, version in held:
             if version.version_ballot == self.version.version_ballot:
+                self._ref = ref
                 return version
         raise SupersededError("the version was replaced or deleted while it was read")
 

@@ -1,6 +1,6 @@
 """Finds old versions in spill registers, changes them, and moves versions to and from these registers."""
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 
@@ -14,6 +14,7 @@ from cluster.metadata.register_client import Reading, RegisterClient, RegisterRe
 from cluster.metadata.scan import Scanner, Span
 from cluster.objects.context import StoreContext
 from cluster.objects.spill.aliases import read_version_aliases, write_version_aliases
+from cluster.objects.spill.overflow import fill_register, finish_overflow
 from cluster.register.changes import Announcement
 from cluster.register.external import AdoptData
 from cluster.register.keys import owner_row, spill_ballot, spill_oldest, spill_row, spills_from
@@ -29,6 +30,7 @@ from cluster.register.mutations import (
     find_version,
 )
 from cluster.register.order import NoteDeletion
+from cluster.register.overflow import leaving_kept
 from cluster.register.proposer import Committed
 from cluster.register.records import BodyId, KeyState, Move, Spilled
 from cluster.register.spill import (
@@ -173,7 +175,7 @@ async def change_version(
                     return _no_such_version(state)
                 # The record must always hold the current version. So before it can lose this one, the versions of the
                 # newest spill register must return to it.
-                await _begin_return(registers, ref, state)
+                await _return_a_version(registers, ref, state)
                 continue
             # The version is spilled. Its register cannot check conditions on the key, so that is done here.
             refused = check_preconditions(of_key, state)
@@ -205,20 +207,27 @@ def _no_such_version(state: KeyState) -> Committed:
 def start_move(context: StoreContext, ref: RegisterRef, done: Committed) -> None:
     """Finishes, in the background, the move of versions that the write `done` began.
 
-    If an earlier move was abandoned, every MOST_VERSIONS-th later version restarts it.
+    If an earlier move was abandoned, every MOST_VERSIONS-th later version restarts it, or the next kept one.
     """
     spilled = done.state.spilled
+    has_kept_more = len(done.state.kept) > len(done.base.kept)
+    if has_kept_more and leaving_kept(done.state):
+        context.nursery.start_soon(_try_to_finish, finish_overflow, context.registers, ref)
     if spilled is None or spilled.move is Move.NONE:
         return
     has_begun_move = spilled.changed == done.version_ballot
     is_restart_due = len(done.state.versions) % MOST_VERSIONS == 0
     if has_begun_move or is_restart_due:
-        context.nursery.start_soon(_try_to_finish, context.registers, ref)
+        context.nursery.start_soon(_try_to_finish, finish_move, context.registers, ref)
 
 
-async def _try_to_finish(registers: RegisterClient, ref: RegisterRef) -> None:
+async def _try_to_finish(
+    finish: Callable[[RegisterClient, RegisterRef], Awaitable[KeyState]],
+    registers: RegisterClient,
+    ref: RegisterRef,
+) -> None:
     with suppress(ClusterError):  # a later request finishes it
-        await finish_move(registers, ref)
+        await finish(registers, ref)
 
 
 async def finish_move(registers: RegisterClient, ref: RegisterRef) -> KeyState:
@@ -249,19 +258,12 @@ async def _move_out(
 
     Returns None if the caller must read the record again.
     """
-    if registers.clock.tick().hlc > reading.ballot.hlc + registers.op_ttl_ms // 2:
-        # The spill register must be filled within the op TTL of the record's ballot, so renew that ballot.
-        await registers.confirm(ref, rewrite=True)
-        return None
     leaving = leaving_versions(reading.state)
-    bodies = await registers.read_bodies(ref, KeyState(versions=leaving), {})
-    if bodies is None:
-        return None  # the record has changed, and some of its inline data is gone
-    spill = replace(ref, row=spill_row(ref.row, leaving[-1].order, spilled.changed))
-    fill = FillSpill(versions=leaving, until_ms=reading.ballot.hlc + registers.op_ttl_ms)
-    filled = (await registers.commit(spill, fill, bodies=bodies)).state
-    if not filled.ring:
-        return None  # the fill arrived after `until_ms`
+    row = spill_row(ref.row, leaving[-1].order, spilled.changed)
+    fill = FillSpill(versions=leaving, until_ms=0)
+    filled = await fill_register(registers, ref, reading, row, fill)
+    if filled is None:
+        return None
     await write_version_aliases(registers, ref, filled.versions)
     after = Spilled(below=spilled.edge, edge=spilled.edge, changed=BALLOT_ZERO)
     # Another node may have filled the register, so the record drops what is really there.
@@ -269,6 +271,16 @@ async def _move_out(
     return await registers.commit(
         ref, MoveVersions(since=spilled.changed, spilled=after, drops=drops)
     )
+
+
+async def _return_a_version(registers: RegisterClient, ref: RegisterRef, state: KeyState) -> None:
+    """Brings spill registers back until one had a version, because some may hold only kept ones."""
+    count = len(state.versions)
+    while state.spilled is not None and len(state.versions) == count:
+        await _begin_return(registers, ref, state)
+        state = await finish_move(registers, ref)
+        if leaving_kept(state):
+            await finish_overflow(registers, ref)
 
 
 async def _begin_return(registers: RegisterClient, ref: RegisterRef, state: KeyState) -> None:
@@ -304,5 +316,11 @@ async def _move_back(
     # After Move.JOIN the bound stays where it is, so that the versions move out again with a late one.
     below = spill_oldest(spilled.row) if spilled.move is Move.BACK else spilled.below
     after = replace(spilled, below=below, edge=below, move=Move.DROP)
-    step = MoveVersions(since=spilled.changed, spilled=after, brings=closed.versions)
+    step = MoveVersions(
+        since=spilled.changed,
+        spilled=after,
+        brings=closed.versions,
+        brings_kept=closed.kept,
+        generation=closed.generation,
+    )
     return await registers.commit(ref, step, bodies=bodies)

@@ -64,7 +64,10 @@ async def delete_key(
         raise
     if not done.wrote and requires_object(expect):
         raise PreconditionError("the version does not exist", absent=True)
-    if (removed := removed_version(done, mutation.version_id)) is not None:
+    removed = removed_version(done, mutation.version_id)
+    if len(done.state.kept) > len(done.base.kept):
+        start_move(context, ref, done)  # its alias stays, because a snapshot shows the version
+    elif removed is not None:
         await remove_alias(context.registers, ref, removed)
     return removed
 

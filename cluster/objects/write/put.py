@@ -253,7 +253,7 @@ class _Put:
         named = insertion is not None or (bucket.names_versions and not is_part)
         mutation = PutVersion(version=version, named=named, insertion=insertion)
         expect = (*request.expect, BelowVersionLimit()) if named else request.expect
-        ref = RegisterRef(self._ref.row, bucket.epoch)
+        ref = RegisterRef(self._ref.row, bucket.epoch, bucket)
         revise = None
         if version.parts:
             revise = partial(revise_parts, context, ref.row, mutation, received.layout)

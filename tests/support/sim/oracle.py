@@ -322,7 +322,7 @@ class Oracle:
     def parts_of(self, head, index):
         """Yields all parts of a stored state, including those in separately stored part lists."""
         bodies = unpack_bodies(head.bodies)
-        for version in decode_state(head.state).versions:
+        for version in decode_state(head.state).held:
             yield from version.parts
             if version.body is not None and version.body.count:
                 data = index.body(bodies[version.body.id])

@@ -105,7 +105,7 @@ class World:
         return any(
             member is drive and not drive.disk.holds(part.data_id, position)
             for head in self.newest().values()
-            for version in decode_state(head.state).versions
+            for version in decode_state(head.state).held
             for part in version.parts
             for position, member in enumerate(self.drives_for(head.row, part))
         )

@@ -190,6 +190,10 @@ class VersionFallback:
         """
         state = decode_state(head.state)
         version = former.version
+        if state.overflow is not None:
+            return False  # another register may keep the version, and two must not own its data
+        kept = tuple(held for held in state.kept if held.version_ballot != version.version_ballot)
+        state = replace(state, kept=kept)
         if has_moved(version, state):  # the record may not hold its id any more
             version = replace(version, version_id=None, null_order=version.order)
         replaced = [held for held in state.versions if held.version_id == version.version_id]

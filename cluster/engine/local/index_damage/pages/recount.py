@@ -10,7 +10,9 @@ from cluster.base.ids import RowKey
 from cluster.engine.index.totals import SQLITE_CONCAT, total_statements
 
 _ADD, _SUBTRACT = (sql.replace("usage", "recounted") for sql in total_statements(SQLITE_CONCAT))
-_IS_COUNTED = "{0}.numbers AND (SELECT {0}.row >= start AND {0}.row < stop FROM counted)"
+_IS_COUNTED = (
+    "({0}.numbers OR {0}.tiered) AND (SELECT {0}.row >= start AND {0}.row < stop FROM counted)"
+)
 _COLUMNS = "row, flags, numbers, bytes, surplus, tiered"
 _CREATE = f"""
 CREATE TEMP TABLE counted(start, stop);
@@ -27,7 +29,8 @@ DROP TRIGGER IF EXISTS temp.recount_new; DROP TRIGGER IF EXISTS temp.recount_old
 DROP TABLE IF EXISTS temp.recounted; DROP TABLE IF EXISTS temp.counted;
 """
 _ADVANCE = f"""
-INSERT INTO to_count SELECT {_COLUMNS} FROM head WHERE row >= (SELECT stop FROM counted) AND row < :stop AND numbers;
+INSERT INTO to_count SELECT {_COLUMNS} FROM head WHERE row >= (SELECT stop FROM counted) AND row < :stop
+AND (numbers OR tiered);
 UPDATE counted SET stop=:stop;
 """
 _REPLACE = """
