@@ -47,6 +47,7 @@ _GROUPS = {
     "scrub": ("cli.commands.scrub", "scrub"),
     "server": ("cli.minio.command", "server"),
     "share": ("cli.commands.data.share", "share"),
+    "snapshot": ("cli.commands.data.snapshots", "snapshot"),
     "status": ("cli.commands.status", "cluster_status"),
     "target": ("cli.commands.data.targets", "target"),
     "tier": ("cli.commands.data.tiers", "tier"),
@@ -65,6 +66,7 @@ _SECTIONS = {
     "Drives and health": ("drive", "layout", "heal", "scrub", "object", "salvage", "chaos"),
     "Access": ("account", "group", "role", "policy", "token", "oidc", "ldap", "encryption-key"),
     "Buckets and their data": (
+        "snapshot",
         "share",
         "uploads",
         "website",

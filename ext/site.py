@@ -19,6 +19,7 @@ from s3.delegation import ACT_AS_ACCOUNT, DelegatedS3
 from s3.http.certificate import Certificate
 from s3.http.health import Health
 from s3.http.server import ServerSettings
+from s3.policies.language import READ_SNAPSHOT
 from s3.protocol.messages import RequestBody, RequestHead, Response as S3Response
 from s3.request import Context, Credential, Credentials, Identity
 
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 
 
 # The admin actions that belong to no operation.
-ROUTE_ACTIONS = (ACT_AS_ACCOUNT, USE_REMOTE)
+ROUTE_ACTIONS = (ACT_AS_ACCOUNT, USE_REMOTE, READ_SNAPSHOT)
 
 
 def admin_actions(operations: OperationTable) -> list[str]:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from cli.output.console import WorkLeft, paragraph, print_warning, short_id, table
-from cli.output.text import format_count, format_duration, format_size
+from cli.output.text import format_count, format_duration, format_size, print_line
 from cluster.admin.api.drives import DriveInfo, ScrubProgress
 from cluster.admin.api.healing import (
     BackgroundState,
@@ -54,7 +54,7 @@ def _print_missing_shards(report: RepairReport) -> None:
 
 def _print_unreadable(report: RepairReport) -> None:
     if report.lost:
-        print()
+        print_line()
         print_warning(
             "The following objects cannot be read now, because too few of their shards can be reached, or their "
             "metadata is corrupt. If no drive that has them can return, delete them, or run "
@@ -77,7 +77,7 @@ def _print_unreadable(report: RepairReport) -> None:
 
 def _print_lost_keys(report: RepairReport) -> None:
     if report.lost_keys:
-        print()
+        print_line()
         print_warning(
             "Drives have lost the metadata of the following keys to damaged sectors. If enough other drives have it, "
             "clients notice nothing, and it is restored within seconds. Otherwise requests for these keys fail, until "
@@ -113,7 +113,7 @@ def _print_lost_copies(report: RepairReport) -> None:
         paragraph("whether tiers have lost copies is unknown until the cluster has a quorum")
     if not report.lost_copy_count:
         return
-    print()
+    print_line()
     paragraph(f"missing or corrupt copies on tiers: {report.lost_copy_count:,}")
     print_warning(
         "The following versions cannot be read unless they are restored. Put the copies back on the remote, and run "

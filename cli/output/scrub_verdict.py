@@ -1,7 +1,7 @@
 """Prints the verdict of a scrub."""
 
 from cli.output.console import paragraph, print_warning, table
-from cli.output.text import format_size, plural
+from cli.output.text import format_size, plural, print_line
 from cluster.admin.api.healing import ScrubReport
 from cluster.admin.api.scrub_verdict import ScrubVerdict
 
@@ -26,7 +26,7 @@ class JudgedScrub(ScrubReport, frozen=True):
 
 def print_verdict(verdict: ScrubVerdict, drive: str) -> None:
     """Prints what was verified, repaired and lost, and last the outcome. `drive` is empty if it covers all drives."""
-    print()
+    print_line()
     shards = "" if verdict.verified_shards is None else f"{verdict.verified_shards:,} shards, "
     size = (
         "an unknown amount"

@@ -3,6 +3,7 @@
 from cli.output.console import paragraph, print_warning, short_id, table
 from cli.output.drives import print_drives
 from cli.output.healing import describe_scrub_age, format_tier_scrub
+from cli.output.snapshots import print_snapshot_summary
 from cli.output.text import format_duration, format_size, plural, print_line
 from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.forks import ForkState
@@ -62,6 +63,7 @@ def print_cluster_status(status: ClusterStatus) -> None:
     paragraph(describe_scrub_age(status.scrub, scrubs))
     for tier in status.tiers or ():
         paragraph(format_tier_scrub(tier, status.scrub.now_ms))
+    print_snapshot_summary(status.snapshots)
     paragraph(_describe_versions(status))
     for warning in status.warnings:
         print_warning(warning)

@@ -28,6 +28,8 @@ def print_usage(rows: list[MeasuredUsage]) -> None:
     columns.append("in uploads")
     if any(row.tiered_bytes for row in rows):
         columns.append("on tiers")
+    if any(row.kept_bytes for row in rows):
+        columns.append("only in snapshots")
     if any(row.quota_bytes for row in rows):
         columns.append("quota")
     sums = [(row.bucket, row.account, _sum_usage([row])) for row in rows]
@@ -57,6 +59,7 @@ def _sum_usage(rows: Sequence[MeasuredUsage]) -> dict[str, str]:
         "old": _format_sum(row.noncurrent_bytes for row in rows),
         "in uploads": _format_sum(row.upload_bytes for row in rows),
         "on tiers": _format_sum(row.tiered_bytes for row in rows),
+        "only in snapshots": _format_sum(row.kept_bytes for row in rows),
         "quota": counted if has_quota else "-",
     }
 

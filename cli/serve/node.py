@@ -67,6 +67,7 @@ from ext.api import Extension, connect_consumers, connect_queries
 from ext.audit.recorder import Recorder
 from ext.doctor.operation import diagnosis_operation
 from ext.sharing import S3Port
+from ext.snapshots.keeper import SnapshotKeeper
 from s3.buckets.expirer import Expirer, ExpirySettings
 from s3.delegation import DelegatedS3
 from s3.http.certificate import Certificate
@@ -267,6 +268,7 @@ class _Running:
             "index renewal": IndexRenewal(node, self._emit).run,
             "replaced drives": functools.partial(release_replaced_drives, node),
             "expiry": functools.partial(self._expire, node, _expirer(config, node, self._runtime)),
+            "snapshots": SnapshotKeeper(node, self._emit).run,
             "idle memory": functools.partial(
                 free_memory_when_idle,
                 node.core.drop_caches,

@@ -23,6 +23,7 @@ from ext.rewind.operations import rewind_operations
 from ext.search.operations import search_operations
 from ext.sharing import S3Port, no_s3_port, sharing_operations
 from ext.site import admin_actions, outage_actions
+from ext.snapshots.operations import SNAPSHOT_OPERATIONS
 from s3.authorization.admin_actions import ASSUME_ACTIONS
 from s3.authorization.validation import validate_policy
 from s3.operations import S3_OPERATIONS, S3Operation, all_actions
@@ -60,6 +61,7 @@ def node_operations(
                 *sharing_operations(find_port, s3_actions),
                 *rewind_operations(lambda: find_port().s3),
                 *search_operations(lambda: find_port().s3),
+                *SNAPSHOT_OPERATIONS,
                 LIST_BUCKET_SETTINGS,
                 *BACKUP_OPERATIONS,
                 *FEED_OPERATIONS,

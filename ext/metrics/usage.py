@@ -47,6 +47,11 @@ _OF_BUCKET: Measures[Counts] = {
         "bucket",
     ): lambda counts: counts.quota_bytes,
     GaugeMeter(
+        "bucket_snapshot_bytes",
+        "The size of the deleted and replaced versions that only the snapshots of a bucket hold.",
+        "bucket",
+    ): lambda counts: counts.kept_bytes,
+    GaugeMeter(
         "bucket_tiered_bytes",
         "The size of the versions of a bucket whose data has moved to a tier.",
         "bucket",

@@ -1,1 +1,1 @@
-"""Returns a versioned bucket to its state at an earlier time, by adding versions and delete markers (ADR 120)."""
+"""Returns the objects of a bucket to a snapshot or to an earlier time, by writing them again (ADR 120)."""

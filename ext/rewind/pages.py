@@ -1,34 +1,20 @@
 """Plans or carries out the rewind of one page of keys. No state is kept between pages, so each can be repeated."""
 
 import math
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 
 import attrs
 import trio
 from msgspec.structs import replace
 
-from cluster.admin.api.base import AdminError
-from cluster.admin.api.rewind import DeletedVersions, GetDeletedVersions, RewindPage, RewoundKey
-from cluster.base.errors import (
-    ClusterError,
-    NotFoundError,
-    PreconditionError,
-    StaleBucketError,
-)
+from cluster.admin.api.rewind import RewindPage, RewoundKey
+from cluster.base.errors import ClusterError, NotFoundError, PreconditionError, StaleBucketError
 from cluster.base.supervision import run_for_each
-from cluster.objects.model import Bucket, HeadIs, Version, VersionListing, VersionPosition
-from ext.rewind.dates import utc_text
+from cluster.objects.model import Absent, Bucket, HeadIs, Precondition, Version
+from ext.rewind.changes import KeyChange
 from ext.rewind.permissions import authorize_change
 from ext.rewind.restoring import Restoration
-from ext.rewind.timeline import (
-    DELETED_BY_ID,
-    KeyTimeline,
-    PointInTime,
-    explain_impossible,
-    is_overlapping,
-)
-from s3.buckets.history import find_horizons
-from s3.buckets.settings import settings_of
+from ext.rewind.targets import Target, find_object
 from s3.errors import S3Error
 from s3.objects.causes import CauseName, caused_by
 from s3.objects.deletions import KeyDeleted
@@ -36,77 +22,50 @@ from s3.objects.metadata import size_of
 from s3.request import Context, S3Request
 from s3.shares import wait_for_turn
 
-_PAGE_VERSIONS = 1000
 _PAGE_SECONDS = 5.0  # after which a page begins no further key
 _KEYS_AT_ONCE = 16
 _KEYS_PER_TURN = 32  # that are compared before other requests may run
+_MAX_WRITES = 4  # of one key, each of which a snapshot may interrupt
 _WRITTEN_MEANWHILE = "a client has written it since the plan was made"
-_LATER_TAGS = "its tags were replaced after that time, and the former ones are not kept"
-_DAMAGED = "its metadata is damaged: see `storectl heal status`"
 
-type FindDeleted = Callable[[GetDeletedVersions], Awaitable[DeletedVersions]]
-
-
-@attrs.frozen
-class _Page:
-    """The keys up to `last`, or to the end if that is None. `problems` are those that cannot be compared."""
-
-    timelines: list[KeyTimeline]
-    problems: dict[bytes, str]
-    last: bytes | None
-    gaps: Sequence[str]
+# Is awaited before the first write of a page, and returns the bucket as it is afterwards.
+type Safeguard = Callable[[], Awaitable[Bucket]]
 
 
-@attrs.frozen
+@attrs.define
 class Rewinder:
-    """The rewind of the keys with a prefix, on behalf of the caller of `request`. Use `open_rewinder`.
+    """The rewind of some keys of `bucket`, on behalf of the caller of `request`.
 
     Its methods take the last key of the previous page. They raise AdminError or ClusterError if the whole page fails.
     """
 
     context: Context
     request: S3Request
-    point: PointInTime
-    prefix: str
-    find_deleted: FindDeleted
+    bucket: Bucket
+    target: Target
+    _safeguarded: Bucket | None = attrs.field(init=False, default=None)
+    _safeguarding: trio.Lock = attrs.field(init=False, factory=trio.Lock)
 
     async def plan(self, after: str) -> RewindPage:
         """Returns what `run` would do."""
         return await self._visit_page(after, self._plan_key)
 
-    async def run(self, after: str, planned: int) -> RewindPage:
+    async def run(self, after: str, planned: int, safeguard: Safeguard) -> RewindPage:
         """Changes the keys that differ, except for those that were written after the hybrid time `planned`."""
-        return await self._visit_page(after, lambda timeline: self._rewind_key(timeline, planned))
-
-    def list_notes(self) -> list[str]:
-        """Returns the consequences that the list of keys does not show."""
-        settings = settings_of(self.point.bucket)
-        notes = []
-        if self.point.precedes_bucket:
-            notes.append(
-                "That time precedes the copying of this bucket. Unless it was restored from a backup, what the other "
-                "store had removed is unknown here."
-            )
-        lock = settings.lock
-        if lock.mode:
-            period = f"{lock.years}-year" if lock.years else f"{lock.days}-day"
-            notes.append(f"Restored versions get the bucket's {period} {lock.mode} retention.")
-        for rule in settings.lifecycle:
-            if rule.enabled and rule.expires_versions and is_overlapping(rule.prefix, self.prefix):
-                notes.append("Lifecycle rules apply to the restored and the replaced versions.")
-                break
-        return notes
+        return await self._visit_page(
+            after, lambda change: self._rewind_key(change, planned, safeguard)
+        )
 
     async def _visit_page(
-        self, after: str, visit: Callable[[KeyTimeline], Awaitable[RewoundKey | None]]
+        self, after: str, visit: Callable[[KeyChange], Awaitable[RewoundKey | None]]
     ) -> RewindPage:
-        page = await self._read_page(after)
-        timelines = page.timelines
+        page = await self.target.read_page(after)
+        changes = page.changes
         results: list[RewoundKey] = []
         deadline = math.inf
         begun = 0
 
-        async def visit_in_time(timeline: KeyTimeline) -> None:
+        async def visit_in_time(change: KeyChange) -> None:
             nonlocal begun, deadline
             if trio.current_time() > deadline:
                 return
@@ -114,12 +73,12 @@ class Rewinder:
             begun += 1  # the keys begin in their order
             if begun % _KEYS_PER_TURN == 0:
                 await wait_for_turn()
-            if (result := await visit(timeline)) is not None:
+            if (result := await visit(change)) is not None:
                 results.append(result)
 
-        await run_for_each(timelines, visit_in_time, _KEYS_AT_ONCE)
+        await run_for_each(changes, visit_in_time, _KEYS_AT_ONCE)
         unchanged = begun - len(results)
-        last = timelines[begun - 1].key if begun < len(timelines) else page.last
+        last = changes[begun - 1].key if begun < len(changes) else page.last
         results += [
             RewoundKey(key.decode(), "none", problem=problem)
             for key, problem in page.problems.items()
@@ -128,124 +87,76 @@ class Rewinder:
         results.sort(key=lambda result: result.key)
         return RewindPage(results, unchanged, None if last is None else last.decode(), page.gaps)
 
-    async def _read_page(self, after: str) -> _Page:
-        """Lists the next keys, and then asks which have lost versions, so that no earlier deletion is missed."""
-        timelines, damaged, has_more = await self._list_keys(after)
-        bucket = self.point.bucket
-        deleted = await self.find_deleted(
-            GetDeletedVersions(bucket.name, self.point.to_ms, bucket.created_ms, self.prefix, after)
-        )
-        orders = {key.encode(): order for key, order in deleted.orders.items()}
-        for timeline in timelines:
-            timeline.deleted_order = orders.pop(timeline.key, b"")
-        last = timelines[-1].key if has_more else None
-        if deleted.last is not None and (last is None or deleted.last.encode() < last):
-            last = deleted.last.encode()
-            timelines = [timeline for timeline in timelines if timeline.key <= last]
-        problems = dict.fromkeys(orders, DELETED_BY_ID) | dict.fromkeys(damaged, _DAMAGED)
-        return _Page(timelines, problems, last, deleted.gaps)
-
-    async def _list_keys(self, after: str) -> tuple[list[KeyTimeline], list[bytes], bool]:
-        """Returns the next keys, those among them that cannot be read, and whether more may follow."""
-        position = VersionPosition(after.encode() + b"\0" if after else b"")
-        timelines: list[KeyTimeline] = []
-        damaged: list[bytes] = []
-        while True:
-            listing = await self._list_versions(position)
-            if not (after or timelines):
-                self._require_history(listing)
-            damaged += listing.skipped
-            for entry in listing.entries:
-                assert entry.version is not None
-                if not timelines or timelines[-1].key != entry.key:
-                    timelines.append(KeyTimeline(self.point, entry.key, entry.version))
-                timelines[-1].add(entry.version)
-            if listing.resume is None:
-                return timelines, damaged, False
-            if timelines[-1].earlier is not None:
-                return timelines, damaged, True
-            if len(timelines) > 1:  # the next page begins with the key that is incomplete
-                return timelines[:-1], damaged, True
-            position = listing.resume
-
-    async def _list_versions(self, position: VersionPosition) -> VersionListing:
-        return await self.context.objects.list_versions(
-            self.point.bucket,
-            prefix=self.prefix.encode(),
-            delimiter=b"",
-            start=position,
-            limit=_PAGE_VERSIONS,
-            skips_corrupt=True,
-        )
-
-    def _require_history(self, first: VersionListing) -> None:
-        """Refuses a time before the bucket's creation, unless its first versions show that it was migrated."""
-        bucket = self.point.bucket
-        is_migrated = any(entry.version and entry.version.is_imported for entry in first.entries)
-        if self.point.precedes_bucket and not is_migrated:
-            created = utc_text(bucket.created_ms)
-            raise AdminError(
-                409, f"bucket {bucket.name} has existed only since {created}. Choose a later time"
-            )
-
-    async def _plan_key(self, timeline: KeyTimeline) -> RewoundKey | None:
+    async def _plan_key(self, change: KeyChange) -> RewoundKey | None:
         """Returns None for a key that has its earlier state."""
-        if doubt := timeline.find_doubt():
-            return _left_alone(timeline, doubt)
-        problem = _LATER_TAGS if timeline.has_later_tags else ""
-        if not timeline.differs:
-            return _left_alone(timeline, problem) if problem else None
-        wanted = timeline.wanted
+        if change.doubt:
+            return _left_alone(change, change.doubt)
+        if not change.differs:
+            return _left_alone(change, change.shortfall) if change.shortfall else None
+        wanted = change.wanted
         if wanted is not None and wanted.is_gap:
-            return _left_alone(
-                timeline, "its version of that time could not be imported from MinIO"
-            )
+            return _left_alone(change, "its version of that time could not be imported from MinIO")
         try:
-            await authorize_change(self.context, self.request, timeline)
+            await authorize_change(self.context, self.request, self.bucket, change)
         except (S3Error, ClusterError) as error:
-            return _left_alone(timeline, _describe_failure(error))
+            return _left_alone(change, _describe_failure(error))
         if wanted is None:
-            return RewoundKey(timeline.key.decode(), "delete")
-        return RewoundKey(timeline.key.decode(), "restore", size_of(wanted), problem)
+            return RewoundKey(change.key.decode(), "delete")
+        return RewoundKey(change.key.decode(), "restore", size_of(wanted), change.shortfall)
 
-    async def _rewind_key(self, timeline: KeyTimeline, planned: int) -> RewoundKey | None:
-        change = await self._plan_key(timeline)
-        if change is None or change.action == "none":
-            return change
-        if _is_written_after(timeline.head, planned):
-            return _left_alone(timeline, _WRITTEN_MEANWHILE)
+    async def _rewind_key(
+        self, change: KeyChange, planned: int, safeguard: Safeguard
+    ) -> RewoundKey | None:
+        result = await self._plan_key(change)
+        if result is None or result.action == "none":
+            return result
+        if change.head is not None and _is_written_after(change.head, planned):
+            return _left_alone(change, _WRITTEN_MEANWHILE)
+        async with self._safeguarding:
+            self._safeguarded = self._safeguarded or await safeguard()
         try:
-            try:
-                await self._write(self.point.bucket, timeline)
-            except StaleBucketError:
-                await self._write(await self._read_bucket_again(), timeline)
+            await self._write_in_any_generation(self._safeguarded, change)
         except PreconditionError:
             # The page of an interrupted command may still have been at work.
-            is_done = await self._is_rewound_now(timeline)
-            return None if is_done else _left_alone(timeline, _WRITTEN_MEANWHILE)
+            current = await find_object(self.context.objects, self.bucket, change.key)
+            is_done = not attrs.evolve(change, head=current).differs
+            return None if is_done else _left_alone(change, _WRITTEN_MEANWHILE)
         except (S3Error, ClusterError) as error:
-            return _left_alone(timeline, _describe_failure(error))
-        return change
+            return _left_alone(change, _describe_failure(error))
+        return result
 
-    async def _is_rewound_now(self, timeline: KeyTimeline) -> bool:
-        try:
-            current = await self.context.objects.get(self.point.bucket, timeline.key)
-        except NotFoundError:
-            return timeline.wanted is None
-        return not attrs.evolve(timeline, head=current.version).differs
+    async def _write_in_any_generation(self, bucket: Bucket, change: KeyChange) -> None:
+        """Raises S3Error unless the decisions that were based on the settings of the bucket still hold."""
+        former = self.bucket
+        for _ in range(_MAX_WRITES):
+            is_same = (bucket.bucket_id, bucket.attributes) == (former.bucket_id, former.attributes)
+            if not (is_same and bucket.versioning is former.versioning):
+                break
+            try:
+                await self._write(bucket, change)
+            except StaleBucketError:
+                bucket = self._safeguarded = await self.context.objects.get_bucket(former.name)
+            else:
+                return
+        raise S3Error("OperationAborted", "the settings of the bucket have changed meanwhile")
 
-    async def _write(self, bucket: Bucket, timeline: KeyTimeline) -> None:
+    async def _write(self, bucket: Bucket, change: KeyChange) -> None:
         # The store never renews a cached record by itself, so it cannot write after versioning was suspended.
         bucket = replace(bucket, is_cached=True)
-        expect = (HeadIs(version_ballot=timeline.head.version_ballot),)
-        wanted = timeline.wanted
-        if wanted is None:
+        head = change.head
+        unchanged: Precondition = (
+            Absent() if head is None else HeadIs(version_ballot=head.version_ballot)
+        )
+        if change.wanted is None:
             cause = caused_by(CauseName.DELETE, self.request)
-            await self.context.objects.delete(bucket, timeline.key, expect, cause=cause)
-            self._report_deletion(timeline.key)
-        else:
-            cause = caused_by(CauseName.COPY, self.request)
-            await Restoration(self.context, bucket, timeline.key, wanted, expect, cause).store()
+            await self.context.objects.delete(bucket, change.key, (unchanged,), cause=cause)
+            self._report_deletion(change.key)
+            return
+        source = bucket if change.source.view is None else change.source
+        cause = caused_by(CauseName.COPY, self.request)
+        await Restoration(
+            self.context, bucket, source, change.key, change.wanted, (unchanged,), cause
+        ).store()
 
     def _report_deletion(self, key: bytes) -> None:
         request = self.request
@@ -263,47 +174,14 @@ class Rewinder:
             )
         )
 
-    async def _read_bucket_again(self) -> Bucket:
-        """Raises S3Error unless the decisions that were based on the former record still hold."""
-        former = self.point.bucket
-        bucket = await self.context.objects.get_bucket(former.name)
-        is_same = (bucket.bucket_id, bucket.attributes) == (former.bucket_id, former.attributes)
-        if not (is_same and bucket.names_versions):
-            raise S3Error("OperationAborted", "the settings of the bucket have changed meanwhile")
-        return bucket
-
-
-async def open_rewinder(
-    context: Context,
-    request: S3Request,
-    prefix: str,
-    to_ms: int,
-    date_of_hybrid: Callable[[int], int],
-    find_deleted: FindDeleted,
-) -> Rewinder:
-    """Returns the rewind of the request's bucket. Raises AdminError (409) if its state at `to_ms` cannot be known."""
-    bucket = await request.access.bucket(request.bucket)
-    now = context.now()
-    horizons = find_horizons(settings_of(bucket), now, context.day_seconds)
-    point = PointInTime(
-        bucket=bucket,
-        to_ms=to_ms,
-        now_ms=int(now * 1000),
-        horizons=[horizon for horizon in horizons if horizon.time_ms > to_ms],
-        date_of_hybrid=date_of_hybrid,
-    )
-    if refusal := explain_impossible(point, prefix):
-        raise AdminError(409, refusal)
-    return Rewinder(context, request, point, prefix, find_deleted)
-
 
 def _is_written_after(version: Version, hybrid_ms: int) -> bool:
     """An import in place commits a version only when its key is first touched, so its ballot says nothing."""
     return version.version_ballot.hlc > hybrid_ms and not version.is_imported_in_place
 
 
-def _left_alone(timeline: KeyTimeline, problem: str) -> RewoundKey:
-    return RewoundKey(timeline.key.decode(), "none", problem=problem)
+def _left_alone(change: KeyChange, problem: str) -> RewoundKey:
+    return RewoundKey(change.key.decode(), "none", problem=problem)
 
 
 def _describe_failure(error: S3Error | ClusterError) -> str:

@@ -1,8 +1,8 @@
 """Checks that a caller could make the changes of a rewind with CopyObject and DeleteObject, too."""
 
 from cluster.objects.model import NULL_VERSION, Absent, Bucket, ETagIn, Precondition, Version
+from ext.rewind.changes import KeyChange, object_of
 from ext.rewind.restoring import restored_meta
-from ext.rewind.timeline import KeyTimeline
 from s3.authorization.arguments import acl_arguments, condition_arguments, encryption_arguments
 from s3.buckets.ownership import bucket_owner_id, check_acl
 from s3.buckets.settings import settings_of
@@ -14,22 +14,25 @@ from s3.protocol.messages import Headers
 from s3.request import Context, Need, S3Request
 
 
-async def authorize_change(context: Context, request: S3Request, timeline: KeyTimeline) -> None:
+async def authorize_change(
+    context: Context, request: S3Request, bucket: Bucket, change: KeyChange
+) -> None:
     """Raises S3Error if the policies or the bucket's settings refuse the change of a key. Raises ClusterError."""
-    bucket = timeline.point.bucket
-    wanted = timeline.wanted
+    wanted = change.wanted
     # The change is conditional, so it satisfies a policy that demands that.
-    head = timeline.head
-    condition: Precondition = Absent() if head.delete_marker else ETagIn(etags=(head.etag,))
+    current = object_of(change.head)
+    condition: Precondition = Absent() if current is None else ETagIn(etags=(current.etag,))
     arguments = condition_arguments([condition])
     if wanted is None:
-        needs = [Need("s3:DeleteObject", bucket.name, timeline.key, arguments=arguments)]
+        needs = [Need("s3:DeleteObject", bucket.name, change.key, arguments=arguments)]
     else:
-        version_id = wanted.version_id or NULL_VERSION
-        source = CopySource(bucket=bucket.name, key=timeline.key, version_id=version_id)
+        # A snapshot has the wanted version as its current one.
+        version_id = None if change.source.view else wanted.version_id or NULL_VERSION
+        source = CopySource(bucket=change.source.name, key=change.key, version_id=version_id)
+        await request.access.bucket(source.bucket)
         _require_readable(request, source, wanted, bucket)
         new = await _check_new_object(context, request, bucket, wanted)
-        target = Need("s3:PutObject", bucket.name, timeline.key)
+        target = Need("s3:PutObject", bucket.name, change.key)
         needs = new.needs(target, CREATES | arguments | source.arguments)
     for need in needs:
         if not await request.access.may(need):

@@ -48,10 +48,11 @@ def restored_meta(bucket: Bucket, version: Version) -> ObjectMeta:
 
 @attrs.frozen
 class Restoration:
-    """The copy of a version onto its own key, which is committed only if `expect` holds."""
+    """The copy of a version of `source` onto its own key in `bucket`, which is committed only if `expect` holds."""
 
     context: Context
     bucket: Bucket
+    source: Bucket  # the same bucket, or one of its snapshots
     key: bytes
     version: Version
     expect: tuple[Precondition, ...]
@@ -61,7 +62,7 @@ class Restoration:
         """Raises S3Error, and the errors of Objects.get and Objects.put."""
         context = self.context
         version_id = self.version.version_id or NULL_VERSION
-        source = await context.objects.get(self.bucket, self.key, version_id)
+        source = await context.objects.get(self.source, self.key, version_id)
         meta = restored_meta(self.bucket, self.version)
         meta = protected_by(meta, self.bucket, context.latest_now)
         share = partial(share_object, algorithm=None, expect=self.expect, cause=self.cause)

@@ -6,12 +6,10 @@ import attrs
 
 from cluster.base.clock import MAX_SKEW_MS
 from cluster.objects.model import Bucket, Version, Versioning
+from ext.rewind.changes import object_of
 from ext.rewind.dates import utc_text
 from s3.buckets.history import Horizon, history_of
-from s3.buckets.ownership import ownership_of
 from s3.buckets.settings import settings_of
-from s3.encryption.digests import is_encrypted
-from s3.encryption.segments import CUSTOMER
 from s3.objects.metadata import decode
 
 DELETED_BY_ID = "a version that may have been current at that time was deleted by its id"
@@ -73,28 +71,9 @@ class KeyTimeline:
         self._has_future_date |= date_ms > self.point.now_ms + MAX_SKEW_MS
 
     @property
-    def wanted(self) -> Version | None:
-        """The object that the key had at that time, or None if it had none."""
-        return None if self.earlier is None or self.earlier.delete_marker else self.earlier
-
-    @property
-    def differs(self) -> bool:
-        """Whether clients would read something else now than they did at that time."""
-        wanted = self.wanted
-        if wanted is None or self.head.delete_marker:
-            return wanted is not None or not self.head.delete_marker
-        if wanted is self.head:
-            return False
-        # A tier replaces the storage class with its own name.
-        with_class = wanted.tiered is None and self.head.tiered is None
-        bucket = self.point.bucket
-        present = _appearance_of(bucket, self.head, with_class=with_class)
-        return present != _appearance_of(bucket, wanted, with_class=with_class)
-
-    @property
     def has_later_tags(self) -> bool:
         """Whether the tags of the wanted version were replaced after that time. Tags have no versions of their own."""
-        wanted = self.wanted
+        wanted = object_of(self.earlier)
         return wanted is not None and decode(wanted.attributes).changed.tags_ms > self.point.to_ms
 
     def find_doubt(self) -> str:
@@ -128,7 +107,8 @@ def explain_impossible(point: PointInTime, prefix: str) -> str:
     bucket = point.bucket
     if bucket.versioning is Versioning.UNVERSIONED:
         return (
-            f"bucket {bucket.name} has no versioning, so it has kept nothing of its earlier states"
+            f"bucket {bucket.name} has no versioning, so it has kept nothing of its earlier states. Rewind it to a "
+            "snapshot, if it has one"
         )
     if bucket.versioning is Versioning.SUSPENDED:
         return (
@@ -161,28 +141,3 @@ def explain_impossible(point: PointInTime, prefix: str) -> str:
 def is_overlapping(prefix: str, other: str) -> bool:
     """Returns whether a key can begin with both prefixes."""
     return prefix.startswith(other) or other.startswith(prefix)
-
-
-def _appearance_of(bucket: Bucket, version: Version, *, with_class: bool) -> tuple[object, ...]:
-    """Returns all that clients see of a version, apart from its id, its date, its lock and its replicas."""
-    meta = decode(version.attributes)
-    encryption = meta.encryption
-    return (
-        version.etag,
-        version.size,
-        version.is_gap,
-        meta.content_type,
-        meta.headers,
-        meta.user,
-        meta.tags,
-        meta.storage_class if with_class else "",
-        meta.checksum,
-        ""
-        if is_encrypted(meta.checksum_value)
-        else meta.checksum_value,  # by the version's own key
-        encryption.algorithm,
-        encryption.master,
-        encryption.context,
-        encryption.key_encryption_key if encryption.algorithm == CUSTOMER else b"",
-        ownership_of(bucket, meta),
-    )

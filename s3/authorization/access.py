@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from cluster.base.errors import ClusterError, NotFoundError, PreconditionError
 from cluster.objects.model import Bucket, Object
 from s3.authorization.facts import PermissionFacts, RequestFacts
+from s3.authorization.snapshots import READ_ONLY, is_shown_by_snapshots
 from s3.buckets.held import HeldBuckets
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.ownership import Ownership, bucket_owner_id, ownership_of
@@ -24,7 +25,7 @@ from s3.objects.metadata import ObjectMeta, decode
 from s3.policies.acl import allows
 from s3.policies.decision import Decision, Question, evaluate
 from s3.policies.explanation import DeniedQuestion
-from s3.policies.language import ARN, Statements, bucket_arn, object_arn
+from s3.policies.language import ARN, READ_SNAPSHOT, Statements, bucket_arn, object_arn
 from s3.protocol.messages import OWN_USER_AGENT
 from s3.protocol.names import is_bucket_name
 from s3.request import DELEGATED_SCOPE, Context, Identity, Need
@@ -76,6 +77,7 @@ class _Protection(msgspec.Struct, frozen=True):
     )
     acl_permission: str | None  # the permission by which an ACL grants the action, if it can
     policy: Statements  # the statements of the bucket policy that apply
+    snapshot_of: str = ""  # the bucket whose permissions apply, if the resource is in a snapshot
 
 
 class RequestAccess:
@@ -234,7 +236,7 @@ class RequestAccess:
             cost += limit.cost
         if isinstance(bucket, Bucket) and bucket.attributes:
             with suppress(S3Error):  # `_decide` handles a policy that cannot be read
-                cost += bucket_statements(bucket.name, bucket.attributes).cost
+                cost += bucket_statements(bucket.own_name, bucket.attributes).cost
         return cost
 
     async def look_up(self, name: str) -> Bucket | NotFoundError:
@@ -275,6 +277,13 @@ class RequestAccess:
         """
         denial = self.denial()  # before the following decisions replace the last refusal
         bucket = self._buckets.get(need.bucket)
+        is_of_snapshot = isinstance(bucket, Bucket) and bucket.view is not None
+        if (
+            is_of_snapshot
+            and self._facts.identity.access_key
+            and not is_shown_by_snapshots(need.action)
+        ):
+            return S3Error("AccessDenied", READ_ONLY)
         is_concealed = self._facts.identity.access_key or self._context.dialect
         if isinstance(bucket, NotFoundError) and is_bucket_name(need.bucket) and not is_concealed:
             return S3Error("NoSuchBucket", BucketName=need.bucket)
@@ -307,6 +316,12 @@ class RequestAccess:
         identity = self._facts.identity
         own = identity.grants
         is_root = own.everything and not own.limits
+        bucket = self._buckets.get(need.bucket)
+        is_of_snapshot = isinstance(bucket, Bucket) and bucket.view is not None
+        if is_of_snapshot and not self._may_read_snapshot(
+            need, optimistic=optimistic, anywhere=anywhere
+        ):
+            return Decision.EXPLICIT_DENY
         if is_root and need.action in _ALWAYS_FOR_ROOT and identity.actor is None:
             return Decision.ALLOW
         meta = None if attributes is None else decode(attributes)
@@ -329,6 +344,25 @@ class RequestAccess:
         if is_unmentioned and not is_foreign and self._waives(need):
             return Decision.ALLOW
         return decision
+
+    def _may_read_snapshot(self, need: Need, *, optimistic: bool, anywhere: bool) -> bool:
+        """Returns whether the caller has what a snapshot requires beyond the permissions of its bucket."""
+        identity = self._facts.identity
+        bucket = self._buckets[need.bucket]
+        assert isinstance(bucket, Bucket)
+        is_of_owner = identity.owner_id == bucket_owner_id(bucket) or identity.is_every_owner
+        if not (identity.access_key and is_of_owner and is_shown_by_snapshots(need.action)):
+            return False
+        # The policy of the bucket has no say, because a stolen key could have written it.
+        facts = PermissionFacts(self._facts, need, bucket.owner, None)
+        resource = _resource(bucket.own_name, need.key, anywhere=anywhere)
+        question = Question(READ_SNAPSHOT, resource, facts, optimistic, anywhere)
+        if evaluate(question, identity.grants, _NO_STATEMENTS, is_foreign=False) is Decision.ALLOW:
+            return True
+        self._last_refusal = DeniedQuestion(
+            question, identity.grants, _NO_STATEMENTS, is_foreign=False
+        )
+        return False
 
     def _waives(self, need: Need) -> bool:
         """Returns whether the dialect lets a signed caller send an ACL that is discarded."""
@@ -356,11 +390,12 @@ class RequestAccess:
             ownership = ownership_of(bucket)
         policy = _NO_STATEMENTS
         if settings_of(bucket).policy:
-            policy = bucket_statements(bucket.name, bucket.attributes)
+            policy = bucket_statements(bucket.own_name, bucket.attributes)
             if ownership.owner_id != bucket_owner_id(bucket):
                 # A bucket policy cannot grant access to the object of another account.
                 policy = policy.denials()
-        return _Protection(bucket.owner, ownership, permission, policy)
+        snapshot_of = "" if bucket.view is None else bucket.view.bucket
+        return _Protection(bucket.owner, ownership, permission, policy, snapshot_of)
 
     def _evaluate(
         self,
@@ -377,7 +412,7 @@ class RequestAccess:
         own = identity.grants
         tags = None if meta is None else meta.tags
         facts = PermissionFacts(self._facts, need, protection.bucket_owner, tags)
-        resource = _resource(need, anywhere=anywhere)
+        resource = _resource(protection.snapshot_of or need.bucket, need.key, anywhere=anywhere)
         question = Question(need.action, resource, facts, optimistic, anywhere)
         if identity.actor is not None:
             # Acting as an account replaces every Allow, but each Deny and each limit also sees the real caller.
@@ -389,7 +424,9 @@ class RequestAccess:
                     about_actor, own, protection.policy, is_foreign=False
                 )
                 return decision
-        if protection.acl_permission is None:
+        # What the ACL of an object in a snapshot gives to everybody may have been revoked since.
+        is_outdated = bool(protection.snapshot_of) and need.existing and not is_foreign
+        if protection.acl_permission is None or is_outdated:
             by_acl = False
         elif need.existing and meta is None:
             # The ACL of a version that has not been read yet could grant anything.
@@ -419,7 +456,7 @@ def _listings_of(key: str) -> Iterator[dict[str, str]]:
         end = key.rfind("/", 0, end)
 
 
-def _resource(need: Need, *, anywhere: bool) -> str:
+def _resource(bucket: str, key: bytes | None, *, anywhere: bool) -> str:
     if anywhere:
-        return object_arn(need.bucket, b"") if need.bucket else ARN
-    return bucket_arn(need.bucket) if need.key is None else object_arn(need.bucket, need.key)
+        return object_arn(bucket, b"") if bucket else ARN
+    return bucket_arn(bucket) if key is None else object_arn(bucket, key)

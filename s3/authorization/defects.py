@@ -25,6 +25,7 @@ from s3.policies.language import (
     ADMIN_SERVICE,
     ARN,
     EXISTING_TAG,
+    READ_SNAPSHOT,
     REQUEST_TAG,
     Statement,
     bucket_in,
@@ -37,7 +38,8 @@ from s3.policies.values import impossible_values, impossible_variables
 
 _OF_S3 = ON_BUCKETS | ON_OBJECTS
 _OF_ADMINS = frozenset({ADMIN_SERVICE})  # stands for all admin actions, which behave alike
-_ALL = _OF_S3 | frozenset(ASSUME_ACTIONS) | _OF_ADMINS
+_OF_SNAPSHOTS = frozenset({READ_SNAPSHOT})  # the exception, which concerns buckets and objects
+_ALL = _OF_S3 | frozenset(ASSUME_ACTIONS) | _OF_ADMINS | _OF_SNAPSHOTS
 # The actions that have each condition key, unless all do. A tag is represented by the prefix of its key.
 _ACTIONS_WITH_KEY: Mapping[str, frozenset[str]] = {
     **{
@@ -90,6 +92,8 @@ class KnownActions:
             actions = frozenset([self._names[text]] if text in self._names else ())
         else:
             actions = frozenset(filter(pattern.matches, self._names.values()))
+        if text == READ_SNAPSHOT.lower():
+            return _OF_SNAPSHOTS
         if text.startswith(ADMIN_SERVICE):
             return _OF_ADMINS if actions or not self._has_admins else actions
         if self._is_open and not actions and text not in ACTION_OF_OPERATION:
@@ -249,11 +253,11 @@ def _actions_on(resource: Pattern) -> frozenset[str]:
         return _ALL
     rest = _BUCKET_START.sub("", name, count=1)
     if not rest:
-        return ON_BUCKETS
+        return ON_BUCKETS | _OF_SNAPSHOTS
     if rest[0] not in "/*?$" or rest == "/" or name[0] == "/":
         return frozenset()
     without_variables = re.sub(r"\$\{[^{}]*\}", "", rest)
-    return ON_OBJECTS if "/" in without_variables else _OF_S3
+    return (ON_OBJECTS if "/" in without_variables else _OF_S3) | _OF_SNAPSHOTS
 
 
 def _fails_open(statement: Statement, condition: Condition) -> bool:

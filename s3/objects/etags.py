@@ -61,15 +61,17 @@ class ETagCodec:
 async def cluster_codec(context: Context, bucket: Bucket) -> ETagCodec:
     """Returns the codec with the cluster's key, which is created on first use. Raises UnavailableError."""
     if context.key_encryption_keys is None:
-        return ETagCodec(bucket.name)
-    return ETagCodec(bucket.name, DigestCipher(await context.key_encryption_keys.default_secrets()))
+        return ETagCodec(bucket.own_name)
+    return ETagCodec(
+        bucket.own_name, DigestCipher(await context.key_encryption_keys.default_secrets())
+    )
 
 
 async def codec_to_read(context: Context, bucket: Bucket, etags: Iterable[str]) -> ETagCodec:
     """Returns a codec that decrypts these stored ETags. It fetches the key only if one of them is encrypted."""
     if any(map(is_encrypted, etags)):
         return await cluster_codec(context, bucket)
-    return ETagCodec(bucket.name)
+    return ETagCodec(bucket.own_name)
 
 
 async def stored_conditions(

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from cluster.objects.model import Bucket, Versioning
+from cluster.objects.model import Bucket, Snapshots, Versioning
 from cluster.objects.tier_storage import TIER_KIND, NamedTier
 from s3.buckets.cors import cors_xml, parse_cors
 from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
@@ -157,6 +157,13 @@ async def write_lifecycle(
     if minimum not in MINIMUMS:
         raise invalid_argument(_MINIMUM_SIZE.decode(), minimum)
     storage_classes = {name for rule in rules for name in rule.storage_classes}
+    snapshots = (await find_bucket(request)).snapshots or Snapshots()
+    is_protected = snapshots.may_keep_versions or bool(snapshots.schedule)
+    if is_protected and any(rule.enabled and rule.storage_classes for rule in rules):
+        raise S3Error(
+            "InvalidRequest",
+            "The bucket has snapshots or a schedule for them, and a snapshot cannot keep objects that move to a tier.",
+        )
     for name in storage_classes:
         if name not in await context.find_registered(TIER_KIND, NamedTier):
             raise S3Error(

@@ -11,6 +11,7 @@ from msgspec.structs import astuple, replace
 from cluster.base.errors import BucketDeletedError, ExistsError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Versioning
+from cluster.objects.snapshots.names import parse_readable_name
 from s3.authorization.arguments import acl_arguments
 from s3.buckets.fixed_settings import find_fixed_settings
 from s3.buckets.ownership import (
@@ -174,6 +175,9 @@ class CreateBucket(Parsed, frozen=True):
 async def parse_create_bucket(context: Context, request: S3Request) -> CreateBucket:
     """Parses CreateBucket. Each setting of the new bucket needs its own permission. Raises S3Error."""
     check_bucket_name(request.bucket)
+    if parse_readable_name(request.bucket) is not None:
+        message = "Names of this form are reserved for snapshots."
+        raise S3Error("InvalidBucketName", message, BucketName=request.bucket)
     has_lock = bool(parse_boolean(request.headers.get(_LOCK), _LOCK.decode(), "InvalidArgument"))
     ownership = request.headers.get(b"x-amz-object-ownership") or ""
     if ownership and ownership not in OWNERSHIPS:

@@ -360,7 +360,9 @@ def _headers_of(
 def expiry_headers(bucket: Bucket, key: bytes, version: Version) -> list[tuple[bytes, bytes]]:
     """Returns the x-amz-expiration header if a lifecycle rule will expire the object."""
     rules = settings_of(bucket).lifecycle
-    due = expiry(rules, key.decode(), facts_of(version)) if rules else None
+    if not rules or bucket.view is not None:  # no rule applies to a snapshot
+        return []
+    due = expiry(rules, key.decode(), facts_of(version))
     if due is None:
         return []
     seconds, rule_id = due

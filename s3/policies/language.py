@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
+from itertools import compress
 from typing import Any
 
 import attrs
@@ -43,6 +44,8 @@ _ALL_RESOURCES = frozenset({"*", f"{ARN}*"})
 _VERSIONS = frozenset({"2012-10-17", "2008-10-17"})  # the older one has no variables
 ADMIN_SERVICE = "admin:"  # the prefix of the actions of admin operations
 _STS_SERVICE = "sts:"
+# The one admin action that concerns buckets and objects. Reading a snapshot needs it on top of the S3 permission.
+READ_SNAPSHOT = "admin:ReadSnapshot"
 _NAMED_SERVICES = (ADMIN_SERVICE, _STS_SERVICE)
 CLAIM = "jwt:"  # followed by the name of a claim of a web identity
 _DN_KEYS = frozenset({"ldap:groups", "ldap:user"})
@@ -425,7 +428,10 @@ def _statement(
         fields = {"Resource": "*", **fields}  # MinIO's policies leave it out
     resources, not_resource = _texts(fields, "Resource", where)
     covers_everything = not not_resource and not _ALL_RESOURCES.isdisjoint(resources)
-    if any(is_global) and not covers_everything and not _is_about_roles(actions, resources):
+    needs_everything = any(
+        action.lower() != READ_SNAPSHOT.lower() for action in compress(actions, is_global)
+    )
+    if needs_everything and not covers_everything and not _is_about_roles(actions, resources):
         raise PolicyError(
             f'{where}: admin: and sts: actions need the Resource "*", or roles for sts:'
         )

@@ -9,6 +9,7 @@ from cluster.base.errors import (
     DeleteMarkerError,
     ExistsError,
     GapKeptError,
+    HasSnapshotsError,
     NotEmptyError,
     NotFoundError,
     NotImportedError,
@@ -74,6 +75,8 @@ def _translate(error: ClusterError, about: Subject) -> S3Error:
             return _not_found(kind, name, about)
         case PreconditionError():
             return _precondition_error(error, about)
+        case HasSnapshotsError():
+            return S3Error("BucketNotEmpty", f"The {error}.", BucketName=about.bucket)
         case ExistsError() | NotEmptyError():
             code = "BucketAlreadyOwnedByYou" if isinstance(error, ExistsError) else "BucketNotEmpty"
             return S3Error(code, BucketName=about.bucket)

@@ -1,11 +1,12 @@
 """`storectl bucket` and `storectl account`: manage buckets and accounts, and their quotas."""
 
+from contextlib import suppress
 from pathlib import Path
 
 import click
 
 from cli import exits
-from cli.client import call_node
+from cli.client import call_node, send_request
 from cli.commands.data.emptying import empty_bucket
 from cli.commands.data.rewind import bucket_rewind
 from cli.commands.data.usage import bucket_usage
@@ -16,6 +17,9 @@ from cli.output.console import paragraph, show
 from cli.output.text import format_size, plural
 from cli.s3_client import call_s3
 from cluster.admin.api import buckets as api
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.snapshots import ListSnapshots
+from cluster.base.errors import HasSnapshotsError
 
 _ENABLE_VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
@@ -69,6 +73,7 @@ def bucket_create(
 def bucket_remove(*, name: str, force: bool, yes: bool, state: Path | None) -> None:
     """Remove an empty bucket, and its incomplete uploads."""
     if force:
+        _refuse_snapshots(state, name)  # before its objects are deleted in vain
         (usage,) = call_node(state, api.ListBucketUsage(name))
         if usage.versions and not yes:
             contents = f"{plural(usage.versions, 'object version')} ({format_size(usage.bytes)})"
@@ -76,6 +81,7 @@ def bucket_remove(*, name: str, force: bool, yes: bool, state: Path | None) -> N
             confirm(yes=False)
         empty_bucket(state, name, usage.versions + usage.delete_markers)
     if call_s3(state, "DELETE", name, accept="BucketNotEmpty").status >= 300:
+        _refuse_snapshots(state, name)
         fail(
             f"bucket {name} is not empty: delete its objects and versions, or use --force",
             exits.FAILED,
@@ -165,3 +171,11 @@ def account_quota(
     limits = check_quota_options(size, objects, unlimited=unlimited)
     call_node(state, api.SetAccountQuota(name, *limits))
     paragraph(f"account {name} has {'no quota' if unlimited else 'a quota'} now")
+
+
+def _refuse_snapshots(state: Path | None, name: str) -> None:
+    """Ends the command if a bucket has snapshots that keep it from being deleted, and the caller may know that."""
+    with suppress(AdminError):
+        (listed,) = send_request(state, ListSnapshots(name)).buckets
+        if lasting := sum(snapshot.kind != "temporary" for snapshot in listed.snapshots):
+            fail(str(HasSnapshotsError(name, lasting)), exits.FAILED)

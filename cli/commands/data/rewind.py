@@ -1,4 +1,4 @@
-"""`storectl bucket rewind`: returns a versioned bucket to its state at an earlier time."""
+"""`storectl bucket rewind`: returns the objects of a bucket to a snapshot or to an earlier time."""
 
 import shlex
 import sys
@@ -64,10 +64,15 @@ class _Tally:
 @click.argument("name")
 @click.option(
     "--to",
-    required=True,
     metavar="TIME",
     help="An age such as 30m, 2h or 7d, or a date such as '2026-03-01 14:30'. A date is in the time zone of this "
     "machine, unless it ends with Z or an offset such as +01:00.",
+)
+@click.option("--to-snapshot", metavar="NAME", help="A snapshot of the bucket.")
+@click.option(
+    "--undo",
+    metavar="NAME",
+    help="The snapshot that an earlier rewind has taken. Only the keys that it has changed are returned.",
 )
 @click.option("--prefix", default="", help="Rewind only the keys that begin with this.")
 @click.option(
@@ -82,28 +87,33 @@ class _Tally:
 def bucket_rewind(
     *,
     name: str,
-    to: str,
+    to: str | None,
+    to_snapshot: str | None,
+    undo: str | None,
     prefix: str,
     planned: int | None,
     dry_run: bool,
     yes: bool,
     state: Path | None,
 ) -> None:
-    """Return a versioned bucket to its state at an earlier time.
+    """Return the objects of a bucket to a snapshot, or those of a versioned bucket to an earlier time.
 
-    It shows its plan, and then copies earlier versions and adds delete markers for the keys that differ. Nothing is
-    removed, so a second rewind undoes it. The status is 1 if a key does not get its earlier state, or if that
-    cannot be ruled out.
+    It shows its plan, takes a temporary snapshot, and then copies or deletes the keys that differ. For seven days, the
+    command that it prints undoes that. The status is 1 if a key does not get its earlier state, or if that cannot be
+    ruled out.
     """
-    first = call_node(state, _first_request(name, prefix, to))
-    scope = f"bucket {name}" + (f", prefix {prefix!r}," if prefix else "")
-    age = format_duration((first.undo_ms - first.to_ms) / 1000)
-    paragraph(f"Rewind {scope} to {_describe_time(first.to_ms)}, {age} ago:")
+    if sum(map(bool, (to, to_snapshot, undo))) != 1:
+        raise click.UsageError("give one of --to, --to-snapshot and --undo")
+    query = api.PlanRewind(name, prefix, snapshot=to_snapshot or "", undo=undo or "")
+    first = call_node(state, _with_time(query, to) if to else query)
+    if to:
+        query = replace(query, to_ms=first.to_ms)
+    paragraph(_describe_goal(query, first))
     plan = _Tally(None if dry_run else _SHOWN_CHANGES)
     page = first.page
     plan.add(page)
     while page.after is not None:
-        page = call_node(state, api.PlanRewind(name, prefix, first.to_ms, after=page.after)).page
+        page = call_node(state, replace(query, after=page.after)).page
         plan.add(page)
     if plan.changes > _SHOWN_CHANGES and not dry_run:
         print("  and more, which --dry-run lists")
@@ -117,11 +127,16 @@ def bucket_rewind(
         _fail_for_problems(plan, "cannot be returned to that time")
         return
     confirm(yes=yes)
-    request = api.RewindBucket(name, first.to_ms, planned or first.planned, prefix)
-    # These come first, because a process that is killed cannot print them.
-    again = _command_for(state, request, first.to_ms)
-    print(f"If this is interrupted, continue with:\n  {again} --planned={request.planned}")
-    print(f"To undo it:\n  {_command_for(state, request, first.undo_ms)}", flush=True)
+    request = api.RewindBucket(
+        name,
+        first.to_ms,
+        planned or first.planned,
+        prefix,
+        snapshot=query.snapshot,
+        undo=query.undo,
+        needs_snapshot=first.undo_snapshot is not None,
+    )
+    _print_ways_on(state, request, first)  # first, because a process that is killed cannot
     done = _run_rewind(state, request, plan.actions.total() + plan.unchanged)
     paragraph(f"Done: {done.describe('restored', 'deleted')}.")
     _fail_for_problems(done, "could not be returned to that time")
@@ -152,14 +167,26 @@ def _fail_for_problems(tally: _Tally, predicate: str) -> None:
         )
 
 
-def _first_request(name: str, prefix: str, time: str) -> api.PlanRewind:
+def _with_time(query: api.PlanRewind, time: str) -> api.PlanRewind:
     """An age is left to the node, because the clock of this machine has not dated the versions."""
     if (seconds := parse_duration(time)) is not None:
-        return api.PlanRewind(name, prefix, ago_seconds=seconds)
+        return replace(query, ago_seconds=seconds)
     try:
-        return api.PlanRewind(name, prefix, to_ms=parse_local_date(time))
+        return replace(query, to_ms=parse_local_date(time))
     except (ValueError, OverflowError) as error:
         raise click.BadParameter(f"{time!r}: {error}", param_hint="--to") from None
+
+
+def _describe_goal(query: api.PlanRewind, plan: api.RewindPlan) -> str:
+    scope = f"bucket {query.bucket}" + (f", prefix {query.prefix!r}," if query.prefix else "")
+    time = (
+        f"{_describe_time(plan.to_ms)}, {format_duration((plan.undo_ms - plan.to_ms) / 1000)} ago"
+    )
+    if query.undo:
+        return f"Undo the rewind of {scope} that began at {time}:"
+    if query.snapshot:
+        return f"Rewind {scope} to the snapshot {query.snapshot} of {time}:"
+    return f"Rewind {scope} to {time}:"
 
 
 def _describe_time(time_ms: int) -> str:
@@ -170,9 +197,32 @@ def _describe_time(time_ms: int) -> str:
     return f"{local.isoformat(' ', precision)} ({text})" if local.utcoffset() else text
 
 
-def _command_for(state: Path | None, request: api.RewindBucket, time_ms: int) -> str:
-    time = format_time(time_ms, "milliseconds").replace(" ", "T") + "Z"
-    words = ["storectl", "bucket", "rewind", request.bucket, "--to", time]
-    if request.prefix:
-        words.append(f"--prefix={request.prefix}")
-    return escaped(shlex.join([*words, *address_arguments(state)]))
+def _print_ways_on(state: Path | None, request: api.RewindBucket, plan: api.RewindPlan) -> None:
+    """Prints the commands that continue and that undo a rewind."""
+
+    def command(*options: str) -> str:
+        words = [
+            "storectl",
+            "bucket",
+            "rewind",
+            request.bucket,
+            *options,
+            *address_arguments(state),
+        ]
+        return escaped(shlex.join(words))
+
+    def to_time(time_ms: int) -> str:
+        return f"--to={format_time(time_ms, 'milliseconds').replace(' ', 'T')}Z"
+
+    prefix = [f"--prefix={request.prefix}"] if request.prefix else []
+    goal = to_time(request.to_ms)
+    if request.snapshot or request.undo:
+        goal = f"--undo={request.undo}" if request.undo else f"--to-snapshot={request.snapshot}"
+    again = command(goal, *prefix, f"--planned={request.planned}")
+    print(f"If this is interrupted, continue with:\n  {again}")
+    if request.needs_snapshot:
+        undo = command(f"--undo={api.name_undo_snapshot(request.planned)}")
+        print(f"To undo it within seven days:\n  {undo}", flush=True)
+    else:
+        undo = command(to_time(plan.undo_ms), *prefix)
+        print(f"To undo it, and all that clients write meanwhile:\n  {undo}", flush=True)

@@ -42,6 +42,7 @@ class BucketUsage(AdminResponse, frozen=True, kw_only=True):
     uploads: int  # open multipart uploads
     bytes: int  # of all versions
     tiered_bytes: int  # of those whose data has moved to a tier
+    kept_bytes: int = 0  # of the versions that only snapshots hold, which no other field counts
     counted_bytes: int | None = None  # towards quotas, as `bytes` in BucketInfo
     quota_bytes: int | None = None  # null if the bucket has no limit of its own
     dedup: bool = False  # new data is deduplicated

@@ -1,4 +1,4 @@
-"""Messages about returning a versioned bucket to its state at an earlier time."""
+"""Messages about returning the objects of a bucket to a snapshot or to an earlier time."""
 
 from collections.abc import Sequence
 from typing import Annotated, Literal
@@ -9,6 +9,11 @@ from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 
 _Milliseconds = Annotated[int, msgspec.Meta(ge=0, lt=1 << 48)]
 _Key = Annotated[str, msgspec.Meta(max_length=1024)]
+
+
+def name_undo_snapshot(planned: int) -> str:
+    """Returns the name of the snapshot before the rewind with this mark, so that its continuation finds it."""
+    return f"rewind-{planned}"
 
 
 class RewoundKey(AdminResponse, frozen=True):
@@ -35,17 +40,21 @@ class RewindPlan(AdminResponse, frozen=True):
     """A page of what a rewind would do. Keep the times of the first page."""
 
     page: RewindPage
-    to_ms: int
-    undo_ms: int  # the present time, to which a second rewind can return
+    to_ms: int  # the date of a snapshot only labels it
+    undo_ms: (
+        int  # the present time, to which a second rewind can return if there is no `undo_snapshot`
+    )
     planned: int  # the present time on the cluster's hybrid clock, for RewindBucket
     notes: list[str]  # consequences to know of before confirming
+    # The snapshot that the rewind takes first, for `undo`; null if none can be taken.
+    undo_snapshot: str | None = None
 
 
 class PlanRewind(AdminRequest[RewindPlan], frozen=True):
     """Shows a page of what RewindBucket would do, and changes nothing.
 
-    Give the time either as `to_ms`, since 1970, or as `ago_seconds`. Later pages need the `to_ms` of the first. The
-    status is 409 if the state at that time cannot be known.
+    Give one of `snapshot`, `undo`, `to_ms` since 1970, and `ago_seconds`. Later pages need the `to_ms` of the first in
+    place of the last. The status is 409 if the state at that time cannot be known.
     """
 
     route = "GET /bucket/rewind/plan"
@@ -55,10 +64,18 @@ class PlanRewind(AdminRequest[RewindPlan], frozen=True):
     to_ms: _Milliseconds | None = None
     ago_seconds: Annotated[int, msgspec.Meta(ge=0)] | None = None
     after: _Key = ""
+    snapshot: str = ""
+    undo: str = ""
+    is_one_key: bool = False
+    only_adds: bool = False
 
 
 class RewindBucket(AdminRequest[RewindPage], frozen=True):
-    """Returns a page of keys to their state at `to_ms`, by adding versions and delete markers.
+    """Returns a page of keys to their state at `to_ms` or in a `snapshot`, or undoes an earlier rewind.
+
+    `undo` names the snapshot that this earlier rewind has taken, and returns only the keys that it has changed. With
+    `is_one_key`, the prefix is the whole key. With `only_adds`, no key is deleted. Before its first change, a rewind
+    takes a temporary snapshot. If it cannot, a rewind to a time goes on without one, unless it `needs_snapshot`.
 
     The caller needs the S3 permissions to list the versions, and to copy or delete each key. A key that was written
     after `planned`, which comes from the first page of PlanRewind, is left alone. While large objects are being copied,
@@ -72,6 +89,11 @@ class RewindBucket(AdminRequest[RewindPage], frozen=True):
     planned: _Milliseconds
     prefix: _Key = ""
     after: _Key = ""
+    snapshot: str = ""
+    undo: str = ""
+    is_one_key: bool = False
+    only_adds: bool = False
+    needs_snapshot: bool = False
 
 
 class DeletedVersions(AdminResponse, frozen=True):

@@ -8,6 +8,7 @@ from cluster.admin.api.drives import DriveInfo
 from cluster.admin.api.forks import ForkState
 from cluster.admin.api.healing import BackgroundState, ScrubSummary
 from cluster.admin.api.nodes import NodeInfo
+from cluster.admin.api.snapshots import SnapshotSummary
 from cluster.admin.api.tiers import TierScrub
 
 
@@ -156,6 +157,7 @@ class ClusterStatus(AdminResponse, frozen=True):
     forecast: SpaceForecast | None = (
         None  # null in the first day, and while a drive does not answer
     )
+    snapshots: SnapshotSummary | None = None  # null if they cannot be read now
 
 
 class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):

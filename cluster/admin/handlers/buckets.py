@@ -77,6 +77,7 @@ async def _list_usage(context: AdminContext, request: api.ListBucketUsage) -> li
             uploads=counts.uploads,
             bytes=counts.bytes,
             tiered_bytes=counts.tiered_bytes,
+            kept_bytes=counts.kept_bytes,
             counted_bytes=counts.quota_bytes,
             quota_bytes=(bucket.quota.bytes or None) if bucket.quota else None,
             dedup=bucket.deduplicates,

@@ -20,6 +20,7 @@ from cluster.admin.moves import describe_moves, read_move_progress
 from cluster.admin.pending_work import describe_pending_work
 from cluster.admin.redundancy import has_parity
 from cluster.admin.service import AdminContext, AdminOperation
+from cluster.admin.snapshot_status import read_survey, with_snapshots
 from cluster.admin.tier_reports import describe_tier_scrubs, find_copy_state
 from cluster.admin.unreadable import find_unreadable, name_absent_drives, with_unreadable
 from cluster.base.errors import NotFoundError, StorageFullError, UnavailableError
@@ -97,6 +98,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         has_parity=has_parity(layout),
         forecast=await read_forecast(node, statuses),
     )
+    status = with_snapshots(status, await read_survey(node.core), statuses)
     return with_unreadable(status, lost, name_absent_drives(node.core))
 
 

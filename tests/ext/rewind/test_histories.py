@@ -84,7 +84,7 @@ async def interrupt(steps, work, *arguments):
     "seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 60))]
 )
 async def test_a_rewind_gives_the_recorded_state(seed, monkeypatch):
-    monkeypatch.setattr("ext.rewind.pages._PAGE_VERSIONS", [1, 3, 7, 1000][seed % 4])
+    monkeypatch.setattr("ext.rewind.targets._PAGE_VERSIONS", [1, 3, 7, 1000][seed % 4])
     await check_history(RewindableBucket(), seed)
 
 

@@ -3,6 +3,7 @@
 import base64
 import hashlib
 import json
+from functools import partial
 
 import pytest
 import trio
@@ -11,7 +12,9 @@ from msgspec.structs import replace
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.rewind import RewindPage
 from cluster.base.supervision import Background
+from cluster.objects.model import Rewind
 from cluster.register.keys import LAST_ORDER
+from ext.rewind.opening import list_notes
 from ext.rewind.operations import RunningPages
 from s3.buckets.history import find_horizons
 from s3.buckets.settings import settings_of
@@ -198,10 +201,17 @@ async def test_two_rewinds_at_once_change_each_key_once_and_report_no_conflict(b
     to_ms = await overwrite(bucket)
     await bucket.ask("PUT", "added")
     rewinder = await bucket.open(to_ms)
-    timelines = (await rewinder._read_page("")).timelines
+    page = await rewinder.target.read_page("")
     await bucket.rewind(to_ms)
-    assert [await rewinder._rewind_key(one, bucket.now_ms()) for one in timelines] == [None, None]
+    results = [
+        await rewinder._rewind_key(one, bucket.now_ms(), bucket.read) for one in page.changes
+    ]
+    assert results == [None, None]
     assert len(await bucket.list_version_ids()) == 5
+
+
+async def as_read(record):
+    return record
 
 
 @pytest.mark.slow
@@ -212,9 +222,10 @@ async def test_a_suspension_during_a_page_costs_no_null_version(tmp_path):
         await bucket.set_versioning("Enabled")
         to_ms = await overwrite(bucket)
         rewinder = await bucket.open(to_ms)
-        (timeline,) = (await rewinder._read_page("")).timelines
+        (change,) = (await rewinder.target.read_page("")).changes
+        record = await bucket.read()
         await bucket.set_versioning("Suspended")
-        key = await rewinder._rewind_key(timeline, await bucket.mark())
+        key = await rewinder._rewind_key(change, await bucket.mark(), partial(as_read, record))
         assert key.problem == "the settings of the bucket have changed meanwhile"
         assert (await bucket.ask("GET", "k", versionId="null")).body == b"null"
 
@@ -234,7 +245,9 @@ async def test_a_restored_version_has_only_the_default_retention():
     body = f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{default}</ObjectLockConfiguration>"
     await bucket.configure("object-lock", body.encode())
     until = date_text(bucket.now_ms() + DAY_MS)
-    assert "1-day GOVERNANCE retention" in "".join((await bucket.open(to_ms)).list_notes())
+    assert "1-day GOVERNANCE retention" in "".join(
+        list_notes(await bucket.read(), Rewind(planned=0, to_ms=to_ms))
+    )
     await bucket.rewind(to_ms)
     headers = (await bucket.ask("HEAD", "k")).headers
     assert {name: value for name, value in headers.items() if "object-lock" in name} == {

@@ -9,8 +9,10 @@ from urllib.parse import unquote
 import trio
 
 from cluster.admin.api.rewind import DeletedVersions, RewoundKey
+from cluster.objects.model import Rewind
 from ext.rewind.deleted_versions import merge_pages
-from ext.rewind.pages import open_rewinder
+from ext.rewind.opening import Targets
+from ext.rewind.pages import Rewinder
 from s3.delegation import DelegatedS3, S3Call, local_caller
 from s3.protocol.messages import Headers
 from s3.request import Context
@@ -115,9 +117,13 @@ class RewindableBucket:
     async def open(self, to_ms, prefix="", caller=ROOT):
         query = (("versions", ""), ("prefix", prefix))
         request = await self.s3.admit(S3Call("GET", "bkt", query=query), caller)
-        return await open_rewinder(
-            self.s3.context, request, prefix, to_ms, lambda hybrid: hybrid, self.find_deleted
-        )
+        bucket = await request.access.bucket("bkt")
+        targets = Targets(self.s3.context, bucket, lambda hybrid: hybrid, self.find_deleted)
+        target = await targets.open(Rewind(planned=0, prefix=prefix, to_ms=to_ms))
+        return Rewinder(self.s3.context, request, bucket, target)
+
+    async def read(self):
+        return await self.objects.get_bucket("bkt")
 
     async def find_deleted(self, request):
         orders = {key: order for key, order in self.deleted.items() if key > request.after}
@@ -130,7 +136,9 @@ class RewindableBucket:
         after = ""
         while after is not None:
             rewinder = await self.open(to_ms, prefix, caller)
-            page = await (rewinder.plan(after) if is_dry else rewinder.run(after, planned))
+            page = await (
+                rewinder.plan(after) if is_dry else rewinder.run(after, planned, self.read)
+            )
             keys += page.keys
             after = page.after
         return keys

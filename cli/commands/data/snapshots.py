@@ -1,0 +1,152 @@
+"""`storectl snapshot`: takes, lists, schedules and removes the snapshots of buckets."""
+
+from pathlib import Path
+
+import click
+
+from cli import exits
+from cli.client import call_node, send_request
+from cli.commands.options import JSON, STATE, YES, confirm
+from cli.exits import fail
+from cli.output.console import paragraph, print_warning, show
+from cli.output.snapshots import describe_schedule, print_created, print_snapshots
+from cli.output.text import format_time, plural
+from cluster.admin.api import snapshots as api
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.buckets import ListAllBuckets
+
+_COUNT = click.IntRange(min=0)
+
+
+@click.group()
+def snapshot() -> None:
+    """Keep moments of buckets, which no S3 request can change or remove."""
+
+
+@snapshot.command("create")
+@click.argument("bucket", required=False)
+@click.argument("name", required=False)
+@click.option("--all", "of_all", is_flag=True, help="Take one of each bucket. Give only NAME.")
+@STATE
+@JSON
+def snapshot_create(
+    *, bucket: str | None, name: str | None, of_all: bool, state: Path | None, as_json: bool
+) -> None:
+    """Take a snapshot of BUCKET, which copies nothing.
+
+    Without NAME, it is named by the time. S3 clients read it as a bucket of its own, whose name is printed.
+    """
+    if not of_all:
+        if bucket is None:
+            raise click.UsageError("name a bucket, or give --all")
+        created = call_node(state, api.CreateSnapshot(bucket, name or ""))
+        show(created, lambda one: print_created([one]), as_json=as_json)
+        return
+    if name is not None:
+        raise click.UsageError("with --all, give only the name of the snapshots")
+    _create_for_all(state, bucket or "", as_json=as_json)
+
+
+def _create_for_all(state: Path | None, name: str, *, as_json: bool) -> None:
+    """Goes on after a bucket that is refused, so that the others are protected."""
+    created = []
+    refusals = []
+    for listed in call_node(state, ListAllBuckets()):
+        try:
+            created.append(send_request(state, api.CreateSnapshot(listed.bucket, name)))
+        except (AdminError, OSError) as error:
+            refusals.append(f"{listed.bucket}: {error}")
+    show(created, print_created, as_json=as_json)
+    if refusals:
+        reasons = "; ".join(refusals)
+        fail(f"no snapshot was taken of {plural(len(refusals), 'bucket')}: {reasons}", exits.FAILED)
+
+
+@snapshot.command("list")
+@click.argument("bucket", default="")
+@STATE
+@JSON
+def snapshot_list(*, bucket: str, state: Path | None, as_json: bool) -> None:
+    """Show the snapshots of all buckets or of BUCKET, their schedules, and the space that only they hold."""
+    show(call_node(state, api.ListSnapshots(bucket)), print_snapshots, as_json=as_json)
+
+
+@snapshot.command("remove")
+@click.argument("bucket")
+@click.argument("name")
+@YES
+@STATE
+def snapshot_remove(*, bucket: str, name: str, yes: bool, state: Path | None) -> None:
+    """Remove a snapshot for good. Its space returns in the background."""
+    if not yes:
+        (listed,) = call_node(state, api.ListSnapshots(bucket)).buckets
+        for one in listed.snapshots:
+            if one.name == name:
+                print_warning(
+                    f"This permanently deletes what bucket {bucket} had at {format_time(one.created_ms)} UTC, unless "
+                    "the bucket or another snapshot still has it."
+                )
+                confirm(yes=False)
+                break
+        else:
+            fail(
+                f"bucket {bucket} has no snapshot {name!r}: see `storectl snapshot list`",
+                exits.FAILED,
+            )
+    call_node(state, api.RemoveSnapshot(bucket, name))
+    paragraph(f"snapshot {name} of bucket {bucket} removed")
+
+
+@snapshot.command("schedule")
+@click.argument("bucket", required=False)
+@click.option(
+    "--all", "of_all", is_flag=True, help="For all buckets without their own, also future ones."
+)
+@click.option("--hourly", type=_COUNT, default=0, help="Keep the first of so many hours.")
+@click.option("--daily", type=_COUNT, default=0, help="Keep the first of so many days.")
+@click.option("--weekly", type=_COUNT, default=0, help="Keep the first of so many weeks.")
+@click.option("--off", is_flag=True, help="Take no more snapshots, and keep those that exist.")
+@click.option("--inherit", is_flag=True, help="Let BUCKET follow the schedule for all buckets.")
+@YES
+@STATE
+def snapshot_schedule(
+    *,
+    bucket: str | None,
+    of_all: bool,
+    off: bool,
+    inherit: bool,
+    yes: bool,
+    state: Path | None,
+    **counts: int,
+) -> None:
+    """Take snapshots of BUCKET, or of all buckets, from now on.
+
+    The first is taken within seconds. Periods are in UTC, and only those that have a snapshot count. The options
+    replace the whole schedule, and the command asks before it keeps fewer snapshots of some kind.
+    """
+    wanted = api.SnapshotSchedule(**counts)
+    if of_all == bool(bucket):
+        raise click.UsageError("name a bucket, or give --all")
+    if sum((any(counts.values()), off, inherit)) != 1 or (inherit and of_all):
+        raise click.UsageError(
+            "give --hourly, --daily and --weekly as needed, or --off, or for one bucket --inherit"
+        )
+    listing = call_node(state, api.ListSnapshots(bucket or ""))
+    own = listing.buckets[0].schedule if bucket else None
+    old = listing.schedule if own is None else own
+    new = listing.schedule if inherit else wanted
+    if not yes and _keeps_fewer(old, new):
+        print_warning(
+            f"The schedule so far: {describe_schedule(old)}. The scheduled snapshots that the new one does not keep "
+            "are removed for good."
+        )
+        confirm(yes=False)
+    call_node(state, api.SetSnapshotSchedule(bucket or "", None if inherit else wanted))
+    scope = f"bucket {bucket}" if bucket else "all buckets without their own"
+    paragraph(f"schedule of {scope}: {describe_schedule(new)}")
+
+
+def _keeps_fewer(old: api.SnapshotSchedule, new: api.SnapshotSchedule) -> bool:
+    if new == api.SnapshotSchedule():
+        return False  # no snapshot is removed without a schedule
+    return new.hourly < old.hourly or new.daily < old.daily or new.weekly < old.weekly

@@ -1,0 +1,50 @@
+"""Adds the snapshots to the status of the cluster."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+import trio
+from msgspec.structs import replace
+
+from cluster.admin.api.snapshots import SnapshotSummary
+from cluster.admin.api.status import ClusterStatus
+from cluster.base.errors import ClusterError
+from cluster.drives.drive import FULL, DriveStatus
+from cluster.node.core import Core
+from cluster.objects.snapshots.overview import Survey, overview_document
+
+_READ_SECONDS = 3.0
+
+
+async def read_survey(core: Core) -> Survey | None:
+    """Returns what is known of all snapshots, or None if that cannot be read now."""
+    if not core.describe_lost_quorum():
+        with trio.move_on_after(_READ_SECONDS), suppress(ClusterError):
+            return (await overview_document(core.registers).read()).survey
+    return None
+
+
+def with_snapshots(
+    status: ClusterStatus, survey: Survey | None, drives: Sequence[DriveStatus]
+) -> ClusterStatus:
+    """Returns the status with the summary of the snapshots, and with the warnings about them. Pure."""
+    if survey is None:
+        return status
+    warnings = [*status.warnings]
+    if survey.unprotected:
+        warnings.append(
+            f"the schedule of snapshots does not protect all buckets ({survey.unprotected:,} have no new one): "
+            f"{survey.problem}"
+        )
+    if survey.kept_bytes and any(drive.state in FULL for drive in drives):
+        warnings.append(
+            f"snapshots hold {survey.kept_bytes / (1 << 20):,.1f} MiB of deleted and replaced objects, and none is "
+            "removed to make space. `storectl snapshot list` shows them, and `storectl snapshot remove` frees it"
+        )
+    summary = SnapshotSummary(
+        count=survey.snapshots,
+        buckets=survey.buckets,
+        kept_bytes=survey.kept_bytes,
+        unprotected_buckets=survey.unprotected,
+    )
+    return replace(status, snapshots=summary, warnings=warnings)

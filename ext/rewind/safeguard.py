@@ -1,0 +1,63 @@
+"""Takes the temporary snapshot from which a rewind can be undone."""
+
+from contextlib import suppress
+
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.rewind import name_undo_snapshot
+from cluster.base.errors import ConfigError, ExistsError
+from cluster.objects.context import StoreContext
+from cluster.objects.model import Bucket, Rewind, Snapshot, SnapshotKind, Snapshots
+from cluster.objects.snapshots.taking import NoSnapshotError
+from ext.snapshots.taking import check_possible, take_checked
+
+_KEPT_MS = 7 * 86_400_000
+# Whoever may change the objects of a bucket can cause these snapshots, and must not crowd out the others.
+_MAX_SAFEGUARDS = 64
+
+
+async def explain_no_safeguard(context: StoreContext, bucket: Bucket) -> str:
+    """Returns why no snapshot can be taken before a rewind of a bucket, or "" if one can. Raises UnavailableError."""
+    try:
+        _require_room(bucket)
+        await check_possible(context, bucket)
+    except ConfigError as error:
+        return str(error)
+    return ""
+
+
+async def take_safeguard(
+    context: StoreContext, name: str, rewind: Rewind, *, is_needed: bool
+) -> Bucket:
+    """Takes the snapshot before a rewind of the bucket `name`, unless that exists. Returns the bucket afterwards.
+
+    Raises AdminError if it `is_needed` and cannot be taken, or ClusterError.
+    """
+    bucket = await context.buckets.get(name)
+    now_ms = context.runtime.wall_ms()
+    kind = SnapshotKind.TEMPORARY
+    wanted = Snapshot(
+        0, name_undo_snapshot(rewind.planned), now_ms, kind, now_ms + _KEPT_MS, rewind
+    )
+    if (bucket.snapshots or Snapshots()).find(wanted.name) is None:
+        try:
+            _require_room(bucket)
+            with suppress(ExistsError):  # the page of an interrupted command has just taken it
+                await take_checked(context, bucket, wanted, may_rename=False)
+        except ConfigError as error:
+            if is_needed:
+                raise AdminError(409, f"the rewind could not be undone, because {error}") from None
+            return bucket
+        bucket = await context.buckets.get(name)
+    taken = (bucket.snapshots or Snapshots()).find(wanted.name)
+    if taken is None or taken.rewind != rewind:
+        raise AdminError(409, "that mark belongs to another rewind: make a new plan")
+    return bucket
+
+
+def _require_room(bucket: Bucket) -> None:
+    taken = (bucket.snapshots or Snapshots()).taken
+    if sum(snapshot.rewind is not None for snapshot in taken) >= _MAX_SAFEGUARDS:
+        raise NoSnapshotError(
+            f"bucket {bucket.name} has the snapshots of {_MAX_SAFEGUARDS} earlier rewinds, which is the limit: remove "
+            "some with `storectl snapshot remove`"
+        )
