@@ -58,7 +58,8 @@ def heal_give_up(*, yes: bool, state: Path | None, as_json: bool, **fields: Any)
     """
     if not yes:
         print_warning(
-            "This deletes the intact ranges of the data too, regardless of any retention or legal hold."
+            "This deletes the intact ranges of the data too, also from snapshots, and regardless of any retention or "
+            "legal hold."
         )
     confirm(yes=yes)
     request = api.GiveUpObject(**fields)

@@ -58,13 +58,13 @@ def _print_unreadable(report: RepairReport) -> None:
         print_warning(
             "The following objects cannot be read now, because too few of their shards can be reached, or their "
             "metadata is corrupt. If no drive that has them can return, delete them, or run "
-            "`storectl heal give-up BUCKET KEY OPTIONS`, which also works under object lock."
+            "`storectl heal give-up BUCKET KEY OPTIONS`, which also works under object lock and in snapshots."
         )
         lost = [
             (
                 f"{row.shards} of {row.needed}",
                 row.bucket,
-                row.key,
+                f"{row.key} (in a snapshot)" if row.only_in_snapshots else row.key,
                 ", ".join(row.holds_up) or "-",
                 row.options,
             )

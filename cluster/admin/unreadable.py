@@ -53,7 +53,7 @@ async def find_unreadable(
             bucket_names = {
                 bucket.bucket_id: bucket.name for bucket in await core.store.list_buckets()
             }
-    distinct = {(data.row, data.version and data.version.version_id): data for data in lost}
+    distinct = {(data.row, data.version and data.version.version_ballot): data for data in lost}
     objects = [_describe(core.layout, bucket_names, data) for data in distinct.values()]
     objects.sort(
         key=lambda unreadable: (not unreadable.holds_up, unreadable.bucket, unreadable.key)
@@ -78,7 +78,8 @@ def _describe(
         )
     if lost.version is None:
         return described
-    return replace(described, version_id=version_text(lost.version.version_id))
+    version_id = version_text(lost.version.version_id)
+    return replace(described, version_id=version_id, only_in_snapshots=bool(lost.version.ended))
 
 
 def _find_held_up(layout: Layout, lost: LostData) -> list[HeldUpWork]:
@@ -141,7 +142,8 @@ def with_unreadable(
 
 def _name(unreadable: UnreadableObject) -> str:
     """Returns the quoted bucket and key. Clients choose the keys, so control characters are escaped."""
-    return repr(f"{unreadable.bucket}/{unreadable.key}")
+    name = repr(f"{unreadable.bucket}/{unreadable.key}")
+    return f"{name} in a snapshot" if unreadable.only_in_snapshots else name
 
 
 def _warn(unreadable: UnreadableObject, absent_drives: Sequence[str]) -> str:

@@ -174,7 +174,10 @@ class Acceptor:
             return StaleEpoch(self.control.epoch)
         if not self.holdings.votes_on(request.row):
             return REBUILDING
-        if not self.control.fences and request.bucket_epoch < HAS_SNAPSHOTS:
+        if (
+            not (self.control.fences or self._implied_fences)
+            and request.bucket_epoch < HAS_SNAPSHOTS
+        ):
             return None  # fast path: every client request passes here on several drives
         return self._check_bucket(request.row, request.bucket_epoch)
 

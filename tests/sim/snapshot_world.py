@@ -105,10 +105,6 @@ async def _pause(_begun):
     await trio.lowlevel.checkpoint()
 
 
-async def _pause(_begun):
-    await trio.lowlevel.checkpoint()
-
-
 class SnapshotWorld(ClientWorld):
     def __init__(self, *arguments) -> None:
         super().__init__(*arguments)

@@ -19,6 +19,7 @@ from tests.sim import (
     revocation,
     sectors,
     sharing_world,
+    snapshot_world,
     tier_world,
     version_requests,
     versions,
@@ -68,6 +69,8 @@ CURRENT = {
     "wrong-clocks":     Sweep(wrong_clocks.scenario,             minutes=1.0, seconds=3),
     "sharing":          Sweep(sharing_world.scenario,            minutes=1.2, seconds=5),
     "tiers":            Sweep(tier_world.scenario,               minutes=1.0, seconds=4),
+    "snapshots":        Sweep(snapshot_world.scenario,           minutes=2.0, seconds=4),
+    "snapshot-model":   Sweep(snapshot_world.model_scenario,     minutes=2.0, seconds=6, quick=[0]),
     # Single features and rare faults.
     "recovering":       Sweep(recovering.scenario,               minutes=1.2, seconds=2.5),
     "sectors":          Sweep(sectors.scenario,                  minutes=1.5, seconds=3, quick=[1]),

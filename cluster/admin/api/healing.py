@@ -34,6 +34,7 @@ class UnreadableObject(AdminResponse, frozen=True):
     part: int = 0
     metadata: bool = False
     holds_up: Sequence[HeldUpWork] = ()  # the work that cannot end because of it
+    only_in_snapshots: bool = False  # the bucket itself no longer has this version
 
     @property
     def options(self) -> str:

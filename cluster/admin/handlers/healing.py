@@ -78,6 +78,8 @@ async def _give_up(context: AdminContext, request: api.GiveUpObject) -> None:
             "name a version, a part of an upload, or the metadata, as `storectl heal status` lists it"
         )
     bucket = await core.store.get_bucket(request.bucket)
+    if bucket.view is not None:
+        raise ConfigError(f"{bucket.name} is a snapshot: name its bucket, {bucket.own_name}")
     written_off = find_written_off(core.layout, core.layout_drives.find_dropped())
     giving_up = GivingUp(core.store, bucket, request.key.encode(), written_off)
     ref = (

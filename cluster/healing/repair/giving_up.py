@@ -21,14 +21,16 @@ from cluster.healing.repair.damaged_body import DamagedBody
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.metadata.register_client import RegisterRef
-from cluster.objects.model import Bucket
+from cluster.objects.model import NULL_VERSION, Bucket
 from cluster.objects.read.get import StoredObject
 from cluster.objects.sharing.referrers import body_ref
-from cluster.objects.spill.registers import find_spill, locate_version, resolve_version
+from cluster.objects.snapshots.pruning import drop_lost_version
+from cluster.objects.snapshots.reading import find_held
+from cluster.objects.spill.overflow import read_page
 from cluster.objects.store import ObjectStore
 from cluster.register.anti_entropy import FindLacking, Lacking, RaiseFloor
 from cluster.register.changes import Cause
-from cluster.register.keys import LAST_ORDER, is_part, owner_row, part_row
+from cluster.register.keys import is_part, other_registers_of, owner_row, part_row
 from cluster.register.messages import Accept, Accepted, Done
 from cluster.register.mutations import AttributesAre, DeleteVersion, find_version
 from cluster.register.partitions import key_space_of
@@ -37,6 +39,12 @@ from cluster.register.records import EMPTY, Part, Version, encode_state
 _DELETION = Cause("delete")  # subscribers see an ordinary deletion of the version
 _MAX_CHECKS = 3  # an object that was given up just before may have let the layout move on
 _CHANGED = "the object or the layout has changed during the check: try again"
+_INTACT = "its data can be read or repaired, so it cannot be given up"
+
+
+def _is_unchanged(version: Version) -> AttributesAre:
+    """Returns the precondition that holds while a register has the version that was examined."""
+    return AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes)
 
 
 @attrs.frozen
@@ -64,19 +72,38 @@ class GivingUp:
         return healing_ref(row)
 
     async def delete_version(self, version_id: bytes | None) -> None:
-        """Deletes a version of which some data is lost. None is the null version."""
+        """Deletes a version of which some data is lost, also from all snapshots. None is the null version.
+
+        If snapshots keep several versions with this id, the intact ones stay.
+        """
         registers = self._store.context.registers
-        version_id = await resolve_version(registers, self.key_ref, version_id)
-        ref, _ = await locate_version(registers, self.key_ref, version_id)
-        unchanged = await self._require_lost(ref, version_id)
-        await self._store.delete(
-            self._bucket, self._key, (unchanged,), version_id=version_id or b"", cause=_DELETION
-        )
+        record = (await registers.read(self.key_ref)).state
+        held = await find_held(registers, self.key_ref, record, version_id or NULL_VERSION)
+        if not held:
+            raise NotFoundError("version")
+        lost = [version for ref, version in held if await self._is_proved_lost(ref, version)]
+        if not lost:
+            raise ConfigError(_INTACT)
+        for version in lost:
+            if not version.ended:
+                await self._store.delete(
+                    self._bucket,
+                    self._key,
+                    (_is_unchanged(version),),
+                    version_id=version.version_id or NULL_VERSION,
+                    cause=_DELETION,
+                )
+            await drop_lost_version(registers, self.key_ref, version)
 
     async def delete_part(self, ref: RegisterRef) -> None:
         """Deletes a part of an open upload. The upload keeps its other parts, and this one can be uploaded again."""
-        unchanged = await self._require_lost(ref, None)
-        await self._store.context.registers.commit(ref, DeleteVersion(), expect=(unchanged,))
+        registers = self._store.context.registers
+        part = find_version((await registers.read(ref)).state, None)
+        if part is None:
+            raise NotFoundError("part")
+        if not await self._is_proved_lost(ref, part):
+            raise ConfigError(_INTACT)
+        await registers.commit(ref, DeleteVersion(), expect=(_is_unchanged(part),))
 
     async def delete_record(self, ref: RegisterRef) -> None:
         """Replaces a record of which every copy is corrupt with a tombstone.
@@ -87,7 +114,7 @@ class GivingUp:
         registers = self._store.context.registers
         members = registers.members_for(ref)
         ceiling_ms = await self._require_corrupt(ref)
-        if not is_part(ref.row) and await find_spill(registers, ref, LAST_ORDER):
+        if not is_part(ref.row) and await self._has_other_registers(ref):
             raise ConfigError("older versions of the key are intact, and would be lost as well")
         floor = RaiseFloor(floor=floor_at(ceiling_ms), epoch=members.epoch)
         replies = await registers.ask_each([(drive, floor) for drive in members.drives])
@@ -108,6 +135,11 @@ class GivingUp:
         if not any(isinstance(reply, Accepted) for reply in replies):
             raise OutcomeUnknownError("no drive has confirmed the deletion: try again")
         await registers.confirm(ref, rewrite=True)
+
+    async def _has_other_registers(self, ref: RegisterRef) -> bool:
+        registers = self._store.context.registers
+        holders, _ = await read_page(registers, ref, *other_registers_of(ref.row), 1)
+        return bool(holders)
 
     async def _require_corrupt(self, ref: RegisterRef) -> int:
         """Raises ConfigError unless every copy of a row is corrupt, or UnavailableError if a drive does not answer.
@@ -132,15 +164,9 @@ class GivingUp:
             raise ConfigError("not every copy of the metadata is corrupt, so it cannot be given up")
         return max(max(page.ceiling_ms, page.gc_floor.hlc) for page in pages)
 
-    async def _require_lost(self, ref: RegisterRef, version_id: bytes | None) -> AttributesAre:
-        """Raises ConfigError unless some data of a version is proved to be lost, within one epoch of the layout.
-
-        Returns a precondition for the deletion, which holds while the register has the version that was examined.
-        """
+    async def _is_proved_lost(self, ref: RegisterRef, version: Version) -> bool:
+        """Returns whether some data of a version in the register `ref` is lost, within one epoch of the layout."""
         context = self._store.context
-        version = find_version((await context.registers.read(ref)).state, version_id)
-        if version is None:
-            raise NotFoundError("part" if is_part(ref.row) else "version")
         if version.tiered is not None:
             raise ConfigError(
                 f"the tier {version.tiered.tier} holds this version, so it cannot be given up"
@@ -148,14 +174,12 @@ class GivingUp:
         for _ in range(_MAX_CHECKS):
             epoch = context.layout().epoch
             if not await self._is_lost(ref, version):
-                raise ConfigError("its data can be read or repaired, so it cannot be given up")
+                return False
             # Shards also disappear when a body is recoded, or moves to other drives or to a tier.
-            if find_version((await context.registers.read(ref)).state, version_id) != version:
+            if version not in (await context.registers.read(ref)).state.held:
                 break
             if context.layout().epoch == epoch:
-                return AttributesAre(
-                    version_ballot=version.version_ballot, attributes=version.attributes
-                )
+                return True
         raise UnavailableError(_CHANGED)
 
     async def _is_lost(self, ref: RegisterRef, version: Version) -> bool:

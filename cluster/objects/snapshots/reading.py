@@ -27,6 +27,36 @@ class Shown(msgspec.Struct, frozen=True):
     version: Version
 
 
+async def find_held(
+    registers: RegisterClient, ref: RegisterRef, state: KeyState, version_id: bytes
+) -> list[tuple[RegisterRef, Version]]:
+    """Like `list_held`, for an id that a client has named. `state` was read from the key's record `ref`."""
+    stored_ids = [version_id]
+    if is_unresolved(version_id):
+        stored_ids = await _resolve(registers, ref, state, foreign_id_of(version_id))
+    return [
+        held
+        for stored_id in dict.fromkeys(stored_ids)
+        for held in await list_held(registers, ref, stored_id or None)
+    ]
+
+
+async def _resolve(
+    registers: RegisterClient, ref: RegisterRef, record: KeyState, foreign_id: bytes
+) -> list[bytes]:
+    """Returns the ids under which a version with this foreign id may be stored."""
+
+    def list_ids(state: KeyState) -> list[bytes]:
+        return [held.order + foreign_id for held in state.held if held.foreign_id == foreign_id]
+
+    stored_ids = list_ids(record)
+    async for _, state in Overflows(registers, ref, record):
+        stored_ids += list_ids(state)
+    if record.spilled is not None:
+        stored_ids += await read_version_aliases(registers, ref, foreign_id)
+    return stored_ids
+
+
 @attrs.frozen
 class KeyInSnapshot:
     """The key `ref` in the snapshot of a generation. `state` was read from its record. Methods raise ClusterError."""
@@ -40,26 +70,10 @@ class KeyInSnapshot:
         """Returns the version with an id that a client has named, or the current one for None."""
         if version_id is None:
             return next(iter(await self.list_versions(None, 1)), None)
-        stored_ids = await self._resolve(version_id) if is_unresolved(version_id) else [version_id]
-        for stored_id in stored_ids:
-            for ref, version in await list_held(self._registers, self._ref, stored_id or None):
-                for shown in self._list_shown(ref, KeyState(kept=(version,))):
-                    return shown
+        for ref, version in await find_held(self._registers, self._ref, self._state, version_id):
+            for shown in self._list_shown(ref, KeyState(kept=(version,))):
+                return shown
         return None
-
-    async def _resolve(self, version_id: bytes) -> list[bytes]:
-        """Returns the ids under which a version with this foreign id may be stored."""
-        foreign_id = foreign_id_of(version_id)
-
-        def list_ids(state: KeyState) -> list[bytes]:
-            return [held.order + foreign_id for held in state.held if held.foreign_id == foreign_id]
-
-        stored_ids = list_ids(self._state)
-        async for _, state in Overflows(self._registers, self._ref, self._state):
-            stored_ids += list_ids(state)
-        if self._state.spilled is not None:
-            stored_ids += await read_version_aliases(self._registers, self._ref, foreign_id)
-        return stored_ids
 
     async def list_versions(self, behind: bytes | None, count: int) -> list[Shown]:
         """Returns up to `count` versions after the position `behind`, newest first. See VersionPosition."""

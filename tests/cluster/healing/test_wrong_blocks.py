@@ -16,7 +16,10 @@ from cluster.healing.repair.shards import ShardRepair
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.partitions import KeySpace
+from cluster.objects.model import Snapshot
 from cluster.objects.read.shard_search import list_choices
+from cluster.objects.snapshots.names import readable_name
+from cluster.objects.snapshots.taking import take_snapshot
 from tests.support.drives.directories import list_shards
 from tests.support.objects.faulty_drive import FaultyDrive
 from tests.support.objects.local_store import noise, open_store, put_request, read_all
@@ -59,6 +62,14 @@ class Sample:
 
     async def read(self):
         return await read_all(self.store, self.bucket, b"key")
+
+    async def take_snapshot(self):
+        """Returns the bucket as which a new snapshot is read."""
+        wanted = Snapshot(0, "s", 0)
+        self.bucket, taken = await take_snapshot(
+            self.store.context, self.bucket, wanted, may_rename=True
+        )
+        return await self.store.get_bucket(readable_name(self.bucket, taken))
 
     async def give_up(self):
         await GivingUp(self.store, self.bucket, b"key", ()).delete_version(None)
@@ -123,6 +134,37 @@ async def test_more_wrong_shards_than_the_parity_are_tolerated_if_their_stripes_
         assert await sample.read() == sample.data
         await sample.repair()
         assert sample.read_files() == sample.originals
+
+
+@pytest.mark.parametrize("overwrites", [0, 1, 12])
+async def test_a_version_in_a_snapshot_is_repaired_or_given_up_without_its_successors(
+    tmp_path, overwrites
+):
+    async with open_store(tmp_path) as local:
+        sample = Sample(local)
+        await sample.put(200_000)
+        first = await sample.take_snapshot()
+        later = {}
+        for number in range(overwrites):
+            await sample.store.put(sample.bucket, b"key", put_request(b"%d" % number))
+            later[b"%d" % number] = await sample.take_snapshot()
+        sample.forge(0)
+        assert await read_all(sample.store, first, b"key") == sample.data
+        await sample.repair()
+        assert sample.read_files() == sample.originals
+        with pytest.raises(ConfigError, match="can be read or repaired"):
+            await sample.give_up()
+
+        sample.forge(0, 1, 2)
+        with pytest.raises(CorruptError):
+            await read_all(sample.store, first, b"key")
+        assert await sample.list_unreadable() == [sample.part.data_id]
+        await sample.give_up()
+        assert await sample.list_unreadable() == []
+        with pytest.raises(NotFoundError):
+            await read_all(sample.store, first, b"key")
+        for data, snapshot in later.items():
+            assert await read_all(sample.store, snapshot, b"key") == data
 
 
 async def test_an_object_that_no_choice_of_shards_yields_is_listed_and_can_be_given_up(tmp_path):
