@@ -24,11 +24,11 @@ from tests.support.e2e.process_usage import cpu_seconds, peak_rss_mib
 WRITERS = 16
 
 
-def send_all(node, method, numbers, body=b""):
+def send_all(node, method, numbers, body=b"", bucket="files"):
     def send(share):
         with closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
             for number in share:
-                assert client.ask(method, f"/files/{number:08}", body)[0] < 300
+                assert client.ask(method, f"/{bucket}/{number:08}", body)[0] < 300
 
     with ThreadPoolExecutor(WRITERS) as pool:
         list(pool.map(send, [numbers[start::WRITERS] for start in range(WRITERS)]))
