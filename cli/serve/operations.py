@@ -6,11 +6,13 @@ from typing import Any
 from cli.serve.fault_injection import FAULT_OPERATIONS
 from cluster.admin.handlers.iam import PolicyHandlers
 from cluster.admin.service import (
+    AdminContext,
     AdminOperation,
     OperationTable,
 )
 from cluster.admin.table import built_in_operations
 from cluster.base.errors import ConfigError
+from cluster.objects.snapshots.taking import require_snapshot_level
 from ext.audit.history_operation import GET_HISTORY
 from ext.audit.operations import FEED_OPERATIONS
 from ext.backup.operations import BACKUP_OPERATIONS
@@ -28,7 +30,7 @@ from s3.authorization.admin_actions import ASSUME_ACTIONS
 from s3.authorization.validation import validate_policy
 from s3.operations import S3_OPERATIONS, S3Operation, all_actions
 from s3.policies.conditions import PolicyError
-from s3.policies.language import BUILT_IN, without_effect
+from s3.policies.language import BUILT_IN, limits_snapshots, without_effect
 
 
 def node_operations(
@@ -42,11 +44,13 @@ def node_operations(
     def actions() -> list[str]:
         return [*s3_actions, *admin_actions(table), *ASSUME_ACTIONS]
 
-    def validate(name: str, document: str) -> list[str]:
+    def validate(context: AdminContext, name: str, document: str) -> list[str]:
         try:
             statements = validate_policy(document, actions())
         except PolicyError as error:
             raise ConfigError(f"policy {name}: {error}") from None
+        if limits_snapshots(statements):  # a node of level 4 could not parse the policy
+            require_snapshot_level(context.node.store.context)
         return list(without_effect(statements, actions()))
 
     built_in = built_in_operations(PolicyHandlers(BUILT_IN, validate))

@@ -3,7 +3,7 @@
 A version that is deleted in a spill register is kept there, and returns to the record with the others. The record sheds
 its kept versions when they are many or large:
 
-    record: Overflow.leaving, by the write that made it too long    the oldest kept versions are frozen
+    record: Overflowed.leaving, by the write that made it too long    the oldest kept versions are frozen
     overflow register: FillSpill
     record: EndOverflow                                             the record drops them
 
@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
-from cluster.register.records import KeyState, Overflow, Version
+from cluster.register.records import KeyState, Overflowed, Version
 from cluster.register.snapshots import Keeping, list_needed, without_unneeded_attributes
 from cluster.register.spill import MOST_BODY_BYTES, MOST_LEAVING, body_bytes, is_closed
 
@@ -25,9 +25,9 @@ MOST_KEPT = 8  # a record with more kept versions moves them out
 
 
 class EndOverflow(msgspec.Struct, frozen=True, kw_only=True):
-    """Drops the leaving versions from a record, unless its Overflow has changed since the ballot `since`.
+    """Drops the leaving versions from a record, unless its Overflowed has changed since the ballot `since`.
 
-    If none are leaving, it says that all overflow registers of the key are empty, and removes the Overflow.
+    If none are leaving, it says that all overflow registers of the key are empty, and removes the Overflowed.
     """
 
     since: Ballot
@@ -66,7 +66,7 @@ def _begin_overflow(record: KeyState, ballot: Ballot) -> KeyState:
         if count and size > MOST_BODY_BYTES:
             break
         count += 1
-    return replace(record, overflow=Overflow(ballot, count))
+    return replace(record, overflow=Overflowed(ballot, count))
 
 
 def end_overflow(step: EndOverflow, base: KeyState, ballot: Ballot) -> KeyState | None:
@@ -76,7 +76,7 @@ def end_overflow(step: EndOverflow, base: KeyState, ballot: Ballot) -> KeyState 
         return None
     if not overflow.leaving:
         return replace(base, overflow=None)
-    return replace(base, kept=base.kept[: -overflow.leaving], overflow=Overflow(ballot))
+    return replace(base, kept=base.kept[: -overflow.leaving], overflow=Overflowed(ballot))
 
 
 def prune(mutation: Prune, base: KeyState, keeping: Keeping, ballot: Ballot) -> KeyState | None:

@@ -240,7 +240,7 @@ class Spilled(_Record, frozen=True):
     row: RowKey = RowKey(b"")  # the spill register being emptied, in BACK, JOIN and DROP
 
 
-class Overflow(_Record, frozen=True):
+class Overflowed(_Record, frozen=True):
     """Says that some of a key's kept versions may be in overflow registers. See cluster.register.overflow."""
 
     changed: Ballot  # the ballot at which this struct last changed
@@ -284,7 +284,7 @@ class KeyState(_Record, frozen=True):
     deleted: tuple[bytes, ...] = ()  # order keys of deleted versions; see order.remove_version
     changes: tuple[PendingChange, ...] = ()  # oldest first; see cluster.register.changes
     kept: tuple[Version, ...] = ()  # removed versions that snapshots show, the last to arrive first
-    overflow: Overflow | None = None  # None if no kept version is in an overflow register
+    overflow: Overflowed | None = None  # None if no kept version is in an overflow register
     generation: int = 0  # that of the last write by a client; 0 before the bucket's first snapshot
 
     @property

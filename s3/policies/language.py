@@ -368,6 +368,16 @@ def names_roles(statements: Sequence[Statement]) -> bool:
     )
 
 
+def limits_snapshots(statements: Sequence[Statement]) -> bool:
+    """Returns whether a policy names READ_SNAPSHOT for only some resources."""
+    return any(
+        pattern.text.lower() == READ_SNAPSHOT.lower()
+        for statement in statements
+        if not (statement.everywhere or statement.not_action)
+        for pattern in statement.actions
+    )
+
+
 def uses_ldap_keys(statements: Sequence[Statement]) -> bool:
     """Returns whether a policy has a condition on a person of the directory."""
     return any(

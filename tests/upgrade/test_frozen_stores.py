@@ -8,7 +8,7 @@ from botocore.exceptions import ClientError
 
 from cluster.layout.levels import OLDEST_LEVEL, SUPPORTED_LEVEL
 from tests.support.upgrade.frozen_stores import assert_unchanged, running_frozen_store
-from tests.support.upgrade.release import LAST_RELEASE
+from tests.support.upgrade.release import LAST_RELEASE, RELEASE_2_0
 from tests.support.upgrade.sample_store import (
     ACCESS_LOG,
     CONTENTS,
@@ -22,7 +22,7 @@ from tests.support.upgrade.sample_store import (
 
 # The feature level of each store. Version 1.3 has made the upgraded one from the store of level 3.
 LEVELS = {f"level-{level}": level for level in range(OLDEST_LEVEL, SUPPORTED_LEVEL + 1)}
-LEVELS |= {"level-3-upgraded": 4, f"release-{LAST_RELEASE}": 4}
+LEVELS |= {"level-3-upgraded": 4, f"release-{RELEASE_2_0}": 4, f"release-{LAST_RELEASE}": 4}
 pytestmark = [pytest.mark.e2e, pytest.mark.parametrize("store", LEVELS)]
 
 

@@ -11,13 +11,13 @@ from tests.support.migrate.stores import connect
 from tests.support.minio.importing import ImportingServer
 from tests.support.minio.volumes import contents, drives_in
 from tests.support.upgrade.frozen_stores import assert_unchanged, unpack_frozen
-from tests.support.upgrade.release import LAST_RELEASE
+from tests.support.upgrade.release import LAST_RELEASE, RELEASE_2_0
 from tests.support.upgrade.sample_store import CONTENTS
 from tests.support.upgrade.sample_volume import FIRST_VOLUME_LEVEL
 
 pytestmark = pytest.mark.e2e
 STORES = [f"level-{level}" for level in range(FIRST_VOLUME_LEVEL, SUPPORTED_LEVEL + 1)]
-STORES.append(f"release-{LAST_RELEASE}")
+STORES += [f"release-{commit}" for commit in (RELEASE_2_0, LAST_RELEASE)]
 
 
 @pytest.mark.parametrize("store", STORES)

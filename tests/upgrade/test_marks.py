@@ -8,7 +8,7 @@ from cli import exits
 from tests.support.e2e.client import ask
 from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import running_node
-from tests.support.upgrade.release import LAST_RELEASE, check_out_release
+from tests.support.upgrade.release import RELEASE_2_0, check_out_release
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 def node(tmp_path):
     """A stopped mirror of version 2.0. `old` is a copy of its second drive that lacks the last write."""
     (tmp_path / "release").mkdir()
-    source = check_out_release(tmp_path / "release", LAST_RELEASE)
+    source = check_out_release(tmp_path / "release", RELEASE_2_0)
     with running_node(tmp_path, drives=2, arguments=("--erasure=1+1",), source=source) as node:
         assert node.stop() == exits.OK
         shutil.copytree(node.drive(2), tmp_path / "old")

@@ -7,11 +7,12 @@ import re
 import pytest
 
 from cli import exits
-from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.levels import FOURTH_LEVEL, SUPPORTED_LEVEL
 from tests.support.e2e.cluster import Place, free_port, is_ready, running_cluster
 from tests.support.e2e.commands import json_output
 from tests.support.e2e.identical_nodes import SECRET, share
 from tests.support.e2e.ledger import filled_ledger
+from tests.support.identity.clients import allowing
 from tests.support.tier.processes import ask, run
 from tests.support.upgrade.frozen_stores import unpack_frozen_store
 from tests.support.upgrade.release import LAST_RELEASE, RELEASE, check_out_release
@@ -67,6 +68,52 @@ def test_an_upgrade_that_is_undone_once_fails_no_request(tmp_path, earlier_versi
         first.kill()
         ledger.use(others)
         ledger.check()
+
+
+def check_snapshots_refused(node, policy):
+    for command in (
+        ("snapshot", "create", "former"),
+        ("snapshot", "schedule", "former", "--daily=1"),
+        ("snapshot", "schedule", "--all", "--daily=1"),
+        ("policy", "set", "readers", str(policy)),
+    ):
+        done = node.storectl(*command)
+        assert done.returncode != exits.OK
+        assert "`storectl cluster upgrade`" in " ".join(done.stderr.split())
+
+
+def test_snapshots_wait_for_the_upgrade_and_then_keep_what_version_2_1_wrote(tmp_path):
+    (tmp_path / "release").mkdir()
+    place = Place(source=check_out_release(tmp_path / "release", LAST_RELEASE))
+    policy = tmp_path / "policy.json"
+    policy.write_text(allowing("admin:ReadSnapshot", "arn:aws:s3:::former/*"))
+    bodies = {str(size): os.urandom(size) for size in (100, 100_000, 2_000_000)}
+    with (
+        running_cluster(tmp_path, place_of=lambda _: place) as cluster,
+        filled_ledger(cluster.nodes) as ledger,
+    ):
+        first, second, third = cluster.nodes
+        ask(first, "PUT", "/former")
+        for key, body in bodies.items():
+            ask(first, "PUT", f"/former/{key}", body)
+        with ledger.working():
+            for source in None, place.source, None:
+                for node in cluster.nodes:
+                    install(cluster, ledger, node, source)
+                    if source is None:
+                        check_snapshots_refused(node, policy)
+                assert first.status()["feature_level"] == FOURTH_LEVEL
+                ledger.check()
+            run(first, "cluster", "upgrade", "--yes")
+            run(first, "policy", "set", "readers", str(policy))
+            snapshot = json_output(first, "snapshot", "create", "former")["readable_as"]
+            ledger.wait_for_progress()
+        assert not ledger.failures
+
+        for key, body in bodies.items():
+            ask(second, "DELETE", f"/former/{key}")
+            assert ask(third, "GET", f"/{snapshot}/{key}")[1] == body
+        assert not [node for node in cluster.nodes if " bug " in node.log.read_text()]
 
 
 def test_each_version_reads_what_the_other_wrote_under_load(tmp_path, earlier_version):

@@ -264,12 +264,12 @@ class PolicyHandlers:
 
     Attributes:
         built_in: The documents of the built-in policies, by name.
-        validate: Takes the name and the document of a policy, and returns those of its actions that have no effect.
-            It raises ConfigError for an invalid document.
+        validate: Takes the context, and the name and the document of a policy, and returns those of its actions that
+            have no effect. It raises ConfigError for an invalid document.
     """
 
     built_in: Mapping[str, str]
-    validate: Callable[[str, str], list[str]]
+    validate: Callable[[AdminContext, str, str], list[str]]
 
     def operations(self) -> list[AdminOperation[Any]]:
         """Returns the operations on policies."""
@@ -289,7 +289,7 @@ class PolicyHandlers:
         self, context: AdminContext, request: api.CreateAccessKey
     ) -> api.NewKeyPair:
         if request.policy:
-            self.validate("of the key", request.policy)
+            self.validate(context, "of the key", request.policy)
         refuse_self_promotion(context, request.user)
         pair = await context.node.directory.access_keys.create(
             request.user,
@@ -302,7 +302,7 @@ class PolicyHandlers:
 
     async def _limit_key(self, context: AdminContext, request: api.LimitAccessKey) -> None:
         if request.policy:
-            self.validate("of the key", request.policy)
+            self.validate(context, "of the key", request.policy)
         refuse_self_promotion(context, await _owner_of(context, request.key))
         await context.node.directory.access_keys.limit(
             request.key, expires_ms=request.expires_ms, policy=request.policy
@@ -319,7 +319,7 @@ class PolicyHandlers:
         return api.PolicyText(self.built_in.get(name) or await context.node.directory.policy(name))
 
     async def _set(self, context: AdminContext, request: api.SetPolicy) -> api.PolicyWarnings:
-        warnings = api.PolicyWarnings(self.validate(request.policy, request.document))
+        warnings = api.PolicyWarnings(self.validate(context, request.policy, request.document))
         await context.node.directory.set_policy(
             request.policy,
             request.document,
@@ -345,7 +345,7 @@ class PolicyHandlers:
     async def _set_inline(
         self, context: AdminContext, request: inline.SetInlinePolicy
     ) -> api.PolicyWarnings:
-        warnings = api.PolicyWarnings(self.validate(request.policy, request.document))
+        warnings = api.PolicyWarnings(self.validate(context, request.policy, request.document))
         await context.node.directory.set_inline_policy(
             _HOLDERS[request.kind], request.name, request.policy, request.document
         )

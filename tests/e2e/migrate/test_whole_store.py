@@ -29,7 +29,7 @@ from tests.support.e2e.client import client_of
 from tests.support.e2e.node import running_node
 from tests.support.identity.provider import running_provider
 from tests.support.migrate.stores import connect, migrate
-from tests.support.upgrade.release import LAST_RELEASE, check_out_release
+from tests.support.upgrade.release import RELEASE_2_0, check_out_release
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -174,9 +174,9 @@ def test_acls_are_compared_across_pages(stores):
     assert send_request(backup.state, ListVersionAccess("many", "b")).keys == {}
 
 
-def test_a_store_of_the_last_release_is_refused(stores, tmp_path):
+def test_a_store_of_version_2_0_is_refused(stores, tmp_path):
     (tmp_path / "release").mkdir()
-    release = check_out_release(tmp_path / "release", LAST_RELEASE)
+    release = check_out_release(tmp_path / "release", RELEASE_2_0)
     with running_node(tmp_path / "old", drives=1, source=release) as old:
         assert "this version of storectl" in refusal(old, stores.backup, *WHOLE)
         assert "this version of storectl" in refusal(stores.store, old, *WHOLE)

@@ -30,7 +30,7 @@ def running_frozen_store(root, name, *, without_drive=None, source=None):
     try:
         node.start()
         run(node, "cluster", "promote", "--all", "--yes")  # the unpacked drives are copies
-        point_at_itself(node)
+        point_at_itself(node, knows_force=source is None)
         yield node
     finally:
         node.kill()

@@ -1,4 +1,4 @@
-"""Provides the source of the two releases from which users upgrade."""
+"""Provides the source of the releases from which users upgrade."""
 
 import re
 import subprocess
@@ -10,7 +10,8 @@ import pytest
 from tests.support.checkout import ROOT
 
 RELEASE = "352f161f"  # the commit of 1.3.0
-LAST_RELEASE = "91b1afbb"  # the commit of 2.0.0
+RELEASE_2_0 = "91b1afbb"
+LAST_RELEASE = "7a7e0200"  # the commit of 2.1.0
 
 
 def check_out_release(directory: Path, commit: str = RELEASE) -> Path:

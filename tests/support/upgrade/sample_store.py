@@ -18,6 +18,8 @@ from cli.client import call_node
 from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
 from cluster.admin.api.remotes import AddRemote, RemoteSettings
 from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
+from cluster.layout.levels import FIFTH_LEVEL
+from cluster.register.overflow import MOST_KEPT
 from cluster.state.directory import MARKS_FILE
 from cluster.state.durable_files import write_private
 from ext.notifications.api import AddTarget, ListTargets, TargetSettings
@@ -60,10 +62,10 @@ def connect_s3(node: NodeProcess, keys: tuple[str, str] | None = None):
     return contextlib.closing(aws_client("s3", node, *(keys or (node.access_key, node.secret_key))))
 
 
-def point_at_itself(node: NodeProcess) -> None:
+def point_at_itself(node: NodeProcess, *, knows_force: bool = True) -> None:
     """Makes the node the remote of its own tier. Its port differs at every start."""
     settings = RemoteSettings(url=node.endpoint, access_key=node.access_key)
-    force = True if node.source is None else msgspec.UNSET  # earlier releases have no such field
+    force = True if knows_force else msgspec.UNSET  # the releases before 2.1 have no such field
     call_node(node.state, AddRemote("itself", settings, node.secret_key, replace=True, force=force))
 
 
@@ -100,6 +102,8 @@ def make_sample_store(root: Path, source: Path | None) -> list[Path]:
             _add_objects(node, s3)
             _add_versions(s3)
             _add_foreign_ids(node)
+            if _offers_snapshots(node):
+                _add_snapshots(node, s3)
             _change_store(node)
             for number in range(4):  # the rotation of the shards depends on the key
                 s3.put_object(Bucket="plain", Key=f"rotated/{number}", Body=pattern(400_000))
@@ -251,6 +255,33 @@ def _add_foreign_ids(node: NodeProcess) -> None:
             assert client.ask("PUT", "/versions/imported", pattern(size), headers=headers)[0] == 200
 
 
+def _offers_snapshots(node: NodeProcess) -> bool:
+    return node.status()["feature_level"] >= FIFTH_LEVEL
+
+
+def _add_snapshots(node: NodeProcess, s3) -> None:
+    """Adds a schedule, and snapshots that alone show some versions, former attributes and an overflow register."""
+    s3.create_bucket(Bucket="kept")
+    encrypted = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "shop"}
+    s3.put_object(Bucket="kept", Key="encrypted", Body=pattern(70_000), **encrypted)
+    s3.put_object(Bucket="kept", Key="retagged", Body=pattern(100), Tagging="a=old")
+    _upload(s3, "kept", "multipart", 300_000)
+    for number in range(MOST_KEPT + 2):
+        s3.put_object(Bucket="kept", Key="overwritten", Body=pattern(1000 * (number + 1)))
+        run(node, "snapshot", "create", "kept", f"number-{number}")
+        if not number:
+            for key in "encrypted", "multipart":
+                s3.delete_object(Bucket="kept", Key=key)
+            tags = {"TagSet": [{"Key": "a", "Value": "new"}]}
+            s3.put_object_tagging(Bucket="kept", Key="retagged", Tagging=tags)
+    s3.delete_object(Bucket="kept", Key="overwritten")
+    run(node, "snapshot", "schedule", "kept", "--weekly=2")
+
+    run(node, "snapshot", "create", "versions", "spilled")
+    oldest = s3.list_object_versions(Bucket="versions", Prefix="many")["Versions"][-2]
+    s3.delete_object(Bucket="versions", Key="many", VersionId=oldest["VersionId"])
+
+
 def _change_store(node: NodeProcess) -> None:
     """Recodes the objects, which then spread over several partitions, and replaces the secrets."""
     run(node, "layout", "code", "2+1", "--yes")
@@ -321,7 +352,22 @@ def describe_store(node: NodeProcess) -> dict[str, Any]:
         for bucket in (one["Name"] for one in s3.list_buckets()["Buckets"]):
             if bucket != LOGGED:
                 found[bucket] = _describe_bucket(s3, bucket)
+        if _offers_snapshots(node):
+            found["snapshot list"] = _describe_snapshots(node, s3)
     return json.loads(json.dumps(found, default=str))
+
+
+def _describe_snapshots(node: NodeProcess, s3) -> dict[str, Any]:
+    """Leaves out the scheduled snapshots, which come and go with the date."""
+    found = {}
+    for bucket in json_output(node, "snapshot", "list")["buckets"]:
+        snapshots = [
+            one | _describe_objects(s3, one["readable_as"])
+            for one in bucket["snapshots"]
+            if one["kind"] == "manual"
+        ]
+        found[bucket["bucket"]] = {"schedule": bucket["schedule"], "snapshots": snapshots}
+    return found
 
 
 def _describe_bucket(s3, bucket: str) -> dict[str, Any]:
@@ -330,10 +376,13 @@ def _describe_bucket(s3, bucket: str) -> dict[str, Any]:
         with contextlib.suppress(s3.exceptions.ClientError):  # the bucket does not have it
             found[setting] = getattr(s3, f"get_bucket_{setting}")(Bucket=bucket)
             del found[setting]["ResponseMetadata"]
-    listing = s3.list_object_versions(Bucket=bucket)
-    found["markers"] = listing.get("DeleteMarkers", [])
     found["uploads"] = s3.list_multipart_uploads(Bucket=bucket).get("Uploads", [])
-    found["versions"] = listing.get("Versions", [])
+    return found | _describe_objects(s3, bucket)
+
+
+def _describe_objects(s3, bucket: str) -> dict[str, Any]:
+    listing = s3.list_object_versions(Bucket=bucket)
+    found = {"markers": listing.get("DeleteMarkers", []), "versions": listing.get("Versions", [])}
     for version in found["versions"]:
         named = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
         answer = s3.get_object(**named, ChecksumMode="ENABLED")
