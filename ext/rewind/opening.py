@@ -8,6 +8,7 @@ from cluster.admin.api.base import AdminError
 from cluster.objects.model import Bucket, Rewind, Snapshot, Snapshots, Versioning
 from cluster.objects.snapshots.names import readable_name
 from ext.rewind.targets import (
+    Admit,
     FindDeleted,
     Selection,
     SnapshotTarget,
@@ -38,8 +39,8 @@ class Targets:
                 raise AdminError(409, refusal)
         return await self._compare(self.bucket, rewind)
 
-    async def open_undo(self, before: Snapshot) -> Target:
-        """Returns the target that undoes the rewind before which a snapshot was taken."""
+    async def open_undo(self, before: Snapshot, admit_before: Admit) -> Target:
+        """Returns the target that undoes the rewind before which a snapshot was taken. See UndoTarget."""
         assert before.rewind is not None
         view = await self._open_view(before)
         taken = (self.bucket.snapshots or Snapshots()).taken
@@ -50,7 +51,7 @@ class Targets:
                 f"Rewind to the snapshot {before.name} instead, which also undoes what clients have written since",
             )
         rewind = await self._compare(view, before.rewind)
-        return UndoTarget(self.context.objects, self.bucket, view, rewind)
+        return UndoTarget(self.context.objects, self.bucket, view, rewind, admit_before)
 
     async def _compare(self, present: Bucket, rewind: Rewind) -> Target:
         """Returns what a rewind would change in the bucket, or would have changed in one of its snapshots."""

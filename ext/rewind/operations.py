@@ -63,14 +63,19 @@ class _Rewinds:
         admitted = await admit_listing(s3, context, request.bucket, rewind.prefix, "versions")
         bucket = await admitted.access.bucket(request.bucket)
         _check_named(request, bucket, named)
-        if request.snapshot and named is not None:
+
+        async def admit_snapshot() -> None:
+            assert named is not None
             await admit_listing(s3, context, readable_name(bucket, named), rewind.prefix, "objects")
+
+        if request.snapshot:
+            await admit_snapshot()
         find_deleted = partial(find_deleted_versions, context)
         targets = Targets(s3.context, bucket, calibrate_dates(context.node.core), find_deleted)
         with on_behalf_of(requester_of(admitted.identity, admitted.head, admitted.route)):
             async with holding(self._slots, seconds=_WAIT_SECONDS):
                 if request.undo and named is not None:
-                    target = await targets.open_undo(named)
+                    target = await targets.open_undo(named, admit_snapshot)
                 else:
                     target = await targets.open(rewind)
                 yield Rewinder(s3.context, admitted, bucket, target), rewind
@@ -104,6 +109,10 @@ class _Rewinds:
             rewinder,
             rewind,
         ):
+            if rewind.to_ms != request.to_ms:
+                raise AdminError(
+                    409, "the snapshot with that name is not the one of `to_ms`: make a new plan"
+                )
             is_needed = request.needs_snapshot or rewind.generation is not None
             store = context.node.store.context
             safeguard = partial(take_safeguard, store, request.bucket, rewind, is_needed=is_needed)
@@ -148,6 +157,12 @@ def _check_named(request: _Request, bucket: Bucket, named: Snapshot | None) -> N
         raise AdminError(400, f"{bucket.name} is a snapshot: name its bucket, {bucket.own_name}")
     name = request.snapshot or request.undo
     if name and named not in (bucket.snapshots or Snapshots()).taken:
+        if request.undo:
+            raise AdminError(
+                404,
+                f"there is no snapshot {name}: that rewind has changed nothing, or its snapshot has ended or was "
+                "removed",
+            )
         raise NotFoundError("snapshot", name)
     if request.undo and (named is None or named.rewind is None):
         raise AdminError(

@@ -22,6 +22,7 @@ _LATER_TAGS = "its tags were replaced after that time, and the former ones are n
 _DAMAGED = "its metadata is damaged: see `storectl heal status`"
 _WRITTEN_SINCE = "a client has written it since the rewind"
 
+type Admit = Callable[[], Awaitable[None]]
 type FindDeleted = Callable[[GetDeletedVersions], Awaitable[DeletedVersions]]
 
 
@@ -116,13 +117,15 @@ class UndoTarget:
     """The state before a rewind, of only those keys that it has changed.
 
     Nobody has listed these keys. They are the ones that differed from the rewind's target in the snapshot `before`, and
-    that are like that target now. `rewind` compares the snapshot with that target.
+    that are like that target now. `rewind` compares the snapshot with that target. `admit_before` raises AdminError
+    unless the caller may list the snapshot, which it must to learn of a key that the bucket has lost entirely.
     """
 
     objects: Objects
     present: Bucket
     before: Bucket
     rewind: Target
+    admit_before: Admit
 
     async def read_page(self, after: str) -> Page:
         """See Target."""
@@ -134,7 +137,26 @@ class UndoTarget:
 
         differing = [change for change in page.changes if change.differs]
         await run_for_each(differing, undo, _READS_AT_ONCE)
-        return Page([undone[key] for key in sorted(undone)], page.problems, page.last)
+        changes = [undone[key] for key in sorted(undone)]
+        for change in changes:
+            if change.wanted is not None and change.head is None and await self._is_lost(change):
+                await self.admit_before()
+                break
+        return Page(changes, page.problems, page.last)
+
+    async def _is_lost(self, change: KeyChange) -> bool:
+        """Returns whether no listing of the bucket's versions shows a key."""
+        if change.source is self.present:
+            return False
+        listing = await self.objects.list_versions(
+            self.present,
+            prefix=change.key,
+            delimiter=b"",
+            start=VersionPosition(b""),
+            limit=1,
+            skips_corrupt=True,
+        )
+        return all(entry.key != change.key for entry in listing.entries)
 
     async def _reverse(self, change: KeyChange) -> KeyChange:
         former = object_of(change.head)

@@ -15,7 +15,10 @@ from cli.client import send_request
 from cli.output.text import format_time
 from cli.s3_client import send_s3
 from cluster.admin.api import iam
+from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import CreateAccount, ListBucketUsage, SetBucketDedup, SetBucketQuota
+from cluster.admin.api.rewind import PlanRewind, RewindBucket
+from cluster.admin.api.snapshots import CreateSnapshot, ListSnapshots, RemoveSnapshot
 from tests.support.checkout import ROOT
 from tests.support.e2e.commands import text_output
 from tests.support.e2e.forking import ForkedProcess, run_forked
@@ -84,6 +87,21 @@ def run_printed(output, heading):
     return ended.stdout
 
 
+def act_as_user(node, monkeypatch, user, *resources):
+    """Adds a user with all S3 permissions on some resources, and returns the target for its commands."""
+    statements = [
+        {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{resource}"}
+        for resource in resources
+    ]
+    document = json.dumps({"Version": "2012-10-17", "Statement": statements})
+    send_request(node.state, iam.SetPolicy(user, document))
+    send_request(node.state, iam.AddUser(user, (user,)))
+    pair = send_request(node.state, iam.CreateAccessKey(user))
+    monkeypatch.setenv("STORECTL_ACCESS_KEY", pair.access_key)
+    monkeypatch.setenv("STORECTL_SECRET_KEY", pair.secret_key)
+    return "--endpoint", node.admin_url
+
+
 def test_a_rewind_shows_its_plan_asks_and_prints_how_to_undo_it(node):
     send_request(node.state, CreateAccount("sales"))
     old = {"a b/changed": b"1", "a b/deleted": b"2", "a b/same": b"3", "other": b"4"}
@@ -101,7 +119,10 @@ def test_a_rewind_shows_its_plan_asks_and_prints_how_to_undo_it(node):
     output = text_output(node, *command, "--yes")
     assert contents(node, "files") == old | {"other": b"z"}
     assert "Nothing was changed" in run_printed(output, "continue with")
+    later = {"a b/same": b"later", "a b/later": b"later"}
+    write(node, "files", later)
     run_printed(output, "To undo")
+    damaged |= later
     assert contents(node, "files") == damaged
     _, *continuation = shlex.split(re.search("continue with.*\n(.*)", output)[1])
     assert run_forked([*continuation, "--yes"], os.environ).returncode == exits.FAILED
@@ -169,17 +190,7 @@ def test_a_remote_caller_has_only_its_own_s3_permissions(node, monkeypatch):
     create(node, "shared", {"ann/k": b"old", "bob/k": b"old"})
     command = ("bucket", "rewind", "shared", mark(), "--yes")
     write(node, "shared", {"ann/k": b"new", "bob/k": b"new"})
-    statements = [
-        {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{resource}"}
-        for resource in ("shared", "shared/ann/*")
-    ]
-    document = json.dumps({"Version": "2012-10-17", "Statement": statements})
-    send_request(node.state, iam.SetPolicy("ann", document))
-    send_request(node.state, iam.AddUser("ann", ("ann",)))
-    pair = send_request(node.state, iam.CreateAccessKey("ann"))
-    monkeypatch.setenv("STORECTL_ACCESS_KEY", pair.access_key)
-    monkeypatch.setenv("STORECTL_SECRET_KEY", pair.secret_key)
-    target = ("--endpoint", node.admin_url)
+    target = act_as_user(node, monkeypatch, "ann", "shared", "shared/ann/*")
     ended = node.storectl(*command, target=target)
     assert ended.returncode == exits.FAILED
     assert "bob/k: you are not allowed s3:GetObjectVersion" in ended.stdout
@@ -272,3 +283,38 @@ def test_a_rewind_that_is_killed_halfway_can_be_repeated(node, tmp_path, victim)
     assert ("has a gap" in done.stdout) == (victim == "node")
     assert contents(node, victim) == dict.fromkeys(keys, b"old")
     assert count_versions(node, victim) == 1800
+    run_printed(done.stdout, "To undo")  # this covers both runs
+    assert contents(node, victim) == dict.fromkeys(keys, b"new")
+
+
+def test_a_rewind_is_refused_if_the_name_of_its_snapshot_was_given_to_another(node):
+    create(node, "renamed", {"k": b"planned"})
+    send_request(node.state, CreateSnapshot("renamed", "good"))
+    write(node, "renamed", {"k": b"other"})
+    plan = send_request(node.state, PlanRewind("renamed", snapshot="good"))
+    send_request(node.state, RemoveSnapshot("renamed", "good"))
+    write(node, "renamed", {"k": None})
+    send_request(node.state, CreateSnapshot("renamed", "good"))
+    write(node, "renamed", {"k": b"present"})
+    request = RewindBucket("renamed", plan.to_ms, plan.planned, snapshot="good")
+    with pytest.raises(AdminError, match="make a new plan"):
+        send_request(node.state, request)
+    assert contents(node, "renamed") == {"k": b"present"}
+
+
+def test_an_undo_names_no_key_that_only_a_snapshot_has_to_a_caller_who_may_not_read_that(
+    node, monkeypatch
+):
+    create(node, "erased", {})
+    send_request(node.state, CreateSnapshot("erased", "empty"))
+    write(node, "erased", {"secret": b""})
+    text_output(node, "bucket", "rewind", "erased", "--to-snapshot=empty", "--yes")
+    _, temporary = send_request(node.state, ListSnapshots("erased")).buckets[0].snapshots
+    versions = send_s3(node.state, "GET", "erased", query={"versions": ""}).xml()
+    for version in versions.iter("VersionId"):
+        send_s3(node.state, "DELETE", "erased", "secret", query={"versionId": version.text})
+    target = act_as_user(node, monkeypatch, "eve", "erased", "erased/*")
+    command = ("bucket", "rewind", "erased", f"--undo={temporary.name}", "--dry-run")
+    ended = node.storectl(*command, target=target)
+    assert ended.returncode == exits.FORBIDDEN
+    assert "secret" not in ended.stdout
