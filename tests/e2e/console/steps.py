@@ -3,6 +3,8 @@
 import json
 from urllib.parse import parse_qs, unquote, urlsplit
 
+from playwright.sync_api import expect
+
 from cli.client import send_request
 from cli.s3_client import send_s3
 from cluster.admin.api import iam
@@ -68,6 +70,26 @@ def sign_in_with_policy(console, node, user, *statements):
 def amounts(page):
     """Returns the lines in which the open dialog counts what it would delete."""
     return page.get_by_role("list", name="Amount").get_by_role("listitem")
+
+
+def listed(page, name):
+    """Returns the lines of the list with this name, such as the "Changes" of a rewind."""
+    return page.get_by_role("list", name=name).get_by_role("listitem")
+
+
+def press_through(console, *labels):
+    """Presses a button in each of several dialogs, of which one opens the next."""
+    for label in labels:
+        dialog = console.page.get_by_role("dialog").last
+        expect(dialog.get_by_role("button", name=label, exact=True)).to_be_visible()
+        submit(console, label)
+
+
+def open_rewind(console):
+    """Opens the dialog that rewinds the directory on display."""
+    console.press("More actions for this directory")
+    console.page.get_by_role("menuitem", name="Rewind").click()
+    expect(console.page.get_by_role("dialog")).to_be_visible()
 
 
 def left_out(page):

@@ -7,18 +7,24 @@ from datetime import UTC, datetime
 import pytest
 from playwright.sync_api import expect
 
+from cli.client import send_request
 from cli.s3_client import send_s3
+from cluster.admin.api.snapshots import CreateSnapshot, ListSnapshots
 from tests.e2e.console.steps import (
     VERSIONING,
     choose,
     contents,
     fill_bucket,
     fill_form,
+    listed,
+    open_rewind,
+    press_through,
     reload_despite_question,
     sign_in_with_policy,
     submit,
 )
 from tests.support.console.driver import Console
+from tests.support.tier.processes import add_tier, ask, other_store, transition_rule
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -35,8 +41,7 @@ def fill_versioned(node, bucket, objects):
 
 
 def rewind_open_directory(console, to):
-    console.press("More actions for this directory")
-    console.page.get_by_role("menuitem", name="Rewind").click()
+    open_rewind(console)
     fill_form(console.page, {"Time": to})
 
 
@@ -48,10 +53,6 @@ def console_abroad(browser, node, locale):
         console.sign_in(node)
         yield console
         assert console.problems == []
-
-
-def listed(page, name):
-    return page.get_by_role("list", name=name).get_by_role("listitem")
 
 
 def test_a_bucket_is_rewound_and_the_rewind_is_undone(console, page, node):
@@ -66,14 +67,90 @@ def test_a_bucket_is_rewound_and_the_rewind_is_undone(console, page, node):
     expect(listed(page, "Changes")).to_have_text(["added: delete", "changed: restore"])
     console.check("rewind-plan")
     assert contents(node, "files") == damaged
+    meanwhile = {"same": b"after the plan", "later": b"after the plan"}
+    fill_bucket(node, "files", meanwhile)
     submit(console, "Rewind")
     expect(page.get_by_role("dialog")).to_contain_text("Restored 1 object (1 B), and deleted 1.")
     console.check("rewind-result")
-    assert contents(node, "files") == old
-    for label in ("Undo…", "Show the plan", "Rewind", "Done"):
-        expect(page.get_by_role("button", name=label, exact=True)).to_be_visible()
-        submit(console, label)
-    assert contents(node, "files") == damaged
+    assert contents(node, "files") == old | meanwhile
+    fill_bucket(node, "files", {"last": b"after the rewind"})
+    press_through(console, "Undo…", "Show the plan")
+    expect(listed(page, "Changes")).to_have_text(["added: restore", "changed: restore"])
+    console.check("rewind-undo")
+    press_through(console, "Undo", "Done")
+    assert contents(node, "files") == damaged | meanwhile | {"last": b"after the rewind"}
+
+
+def test_a_bucket_without_versioning_is_rewound_to_a_snapshot_and_another_tab_undoes_that(
+    console, page, node
+):
+    old = {"changed": b"1", "deleted": b"2"}
+    fill_bucket(node, "plain", old)
+    send_request(node.state, CreateSnapshot("plain", "good"))
+    fill_bucket(node, "plain", {"changed": b"x", "added": b"y"})
+    send_s3(node.state, "DELETE", "plain", "deleted")
+    damaged = contents(node, "plain")
+    console.visit("/objects/plain")
+    open_rewind(console)
+    expect(page.get_by_label("Return to")).to_have_value("good")
+    console.check("rewind-to-snapshot")
+    press_through(console, "Show the plan", "Rewind", "Done")
+    assert contents(node, "plain") == old
+
+    page.evaluate("sessionStorage.clear()")
+    console.visit("/buckets/plain/snapshots")
+    choose(page, "rewind-", "Undo the rewind")
+    press_through(console, "Show the plan", "Undo", "Done")
+    assert contents(node, "plain") == damaged
+
+
+def test_where_no_snapshot_can_be_taken_the_undo_is_a_rewind_to_a_time(console, page, node):
+    to = fill_versioned(node, "tiered", {"k": b"old"})
+    fill_bucket(node, "tiered", {"k": b"new"})
+    with other_store("cold") as remote:
+        add_tier(node, "COLD", remote, "cold")
+        rule = transition_rule("COLD").replace(b"<Days>0<", b"<Days>99<")
+        ask(node, "PUT", "/tiered", rule, "lifecycle")
+        console.visit("/objects/tiered")
+        rewind_open_directory(console, to)
+        submit(console, "Show the plan")
+        expect(page.get_by_role("dialog")).to_contain_text("also reverts what clients have written")
+        submit(console, "Rewind")
+        assert contents(node, "tiered") == {"k": b"old"}
+        press_through(console, "Undo…", "Show the plan", "Rewind", "Done")
+        assert contents(node, "tiered") == {"k": b"new"}
+    assert send_request(node.state, ListSnapshots("tiered")).buckets[0].snapshots == []
+
+
+def test_one_undo_covers_a_rewind_that_was_continued_after_a_reload(console, node):
+    keys = [f"{number:03}" for number in range(520)]  # two pages
+    to = fill_versioned(node, "halves", dict.fromkeys(keys, b"old"))
+    fill_bucket(node, "halves", dict.fromkeys(keys, b"new"))
+    sign_in_with_policy(console, node, "bob", ("s3:*", "arn:aws:s3:::halves*"))
+    page = console.page
+    console.visit("/objects/halves")
+    rewind_open_directory(console, to)
+    submit(console, "Show the plan")
+
+    def answer_only_the_first_page(route):
+        if not route.request.post_data_json["after"]:
+            route.fallback()
+
+    page.route("**/api/v1/bucket/rewind", answer_only_the_first_page)
+    with page.expect_request(lambda sent: (sent.post_data_json or {}).get("after")):
+        console.press("Rewind")
+    reload_despite_question(page)
+    page.unroute("**/api/v1/bucket/rewind")
+    assert set(contents(node, "halves").values()) == {b"old", b"new"}
+
+    open_rewind(console)
+    console.check("rewind-halfway")
+    press_through(console, "Continue…", "Show the plan", "Rewind", "Done")
+    assert contents(node, "halves") == dict.fromkeys(keys, b"old")
+    page.reload()
+    open_rewind(console)
+    press_through(console, "Undo…", "Show the plan", "Undo", "Done")
+    assert contents(node, "halves") == dict.fromkeys(keys, b"new")
 
 
 def test_a_user_restores_a_deleted_directory_and_sees_what_is_left(console, node):
@@ -127,9 +204,17 @@ def test_a_rewind_that_an_outage_has_stopped_says_how_to_go_on(console, page, no
     console.press("Rewind")
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("Choose Rewind again")
     submit(console, "Cancel")
-    local = datetime.fromisoformat(to).astimezone().isoformat(" ", "milliseconds")
-    advice = f"To continue, rewind to {local}."
-    expect(page.get_by_role("dialog")).to_contain_text(advice)
+    expect(page.get_by_role("dialog")).to_contain_text("To continue or undo it, open the bucket")
+    submit(console, "Done")
+    page.unroute("**/api/v1/bucket/rewind")
+    open_rewind(console)
+    press_through(console, "Undo…")
+    console.press("Show the plan")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("has changed nothing")
+    submit(console, "Cancel")
+    open_rewind(console)
+    press_through(console, "Continue…", "Show the plan", "Rewind", "Done")
+    assert contents(node, "outage") == {"k": b"old"}
 
 
 @pytest.mark.parametrize(

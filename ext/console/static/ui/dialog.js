@@ -107,6 +107,22 @@ export function confirmDialog({ body, ...options }) {
   });
 }
 
+/** Shows a message. Resolves to whether the user has pressed the button with the label `offer`. */
+export async function messageDialog({ offer, ...frame }) {
+  let isAccepted = false;
+  const accept = () => {
+    isAccepted = true;
+    dialog.close();
+  };
+  const footer = [
+    offer && button(offer, { onclick: accept }),
+    button("Done", { kind: "primary", onclick: () => dialog.close() }),
+  ];
+  const dialog = openDialog({ ...frame, footer });
+  await dialog.closed;
+  return isAccepted;
+}
+
 /** Closes all dialogs, as if the user had cancelled them. */
 export function closeDialogs() {
   for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();

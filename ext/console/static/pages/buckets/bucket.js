@@ -1,6 +1,7 @@
 // The tabs of a bucket other than its objects.
 
 import { ApiError } from "../../lib/api.js";
+import { snapshotsTab } from "../snapshots/tab.js";
 import { eventsTab } from "./events.js";
 import { bucketHeader } from "./header.js";
 import { lifecycleTab } from "./lifecycle.js";
@@ -10,6 +11,7 @@ import { settingsTab } from "./settings.js";
 import { usageTab } from "./usage.js";
 
 const TABS = {
+  snapshots: snapshotsTab,
   usage: usageTab,
   permissions: permissionsTab,
   lifecycle: lifecycleTab,

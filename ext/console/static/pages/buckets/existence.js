@@ -2,15 +2,17 @@
 
 import { api, ApiError } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
-import { navigate } from "../../lib/router.js";
+import { plural } from "../../lib/format.js";
+import { href, navigate } from "../../lib/router.js";
 import { s3 } from "../../lib/s3.js";
 import { caller, may } from "../../lib/session.js";
-import { confirmDialog, formDialog, submitButton } from "../../ui/dialog.js";
+import { confirmDialog, formDialog, messageDialog, submitButton } from "../../ui/dialog.js";
 import { checkbox, field, select } from "../../ui/form.js";
 import { toast, toastError } from "../../ui/toast.js";
 import { expand } from "../objects/expansion.js";
 import { listUploads } from "../objects/listing.js";
 import { Removal } from "../objects/removal.js";
+import { listSnapshotsIfAllowed } from "../snapshots/listing.js";
 import { encryptionDocument, versioningDocument, writeSetting } from "./configuration.js";
 
 /** Asks for a new bucket, creates it, and opens it. */
@@ -82,6 +84,14 @@ async function create({ bucket, account = "", hasVersions, isEncrypted, hasLock 
 
 /** Asks, deletes a bucket, if need be with its content, and returns to the list. */
 export async function deleteBucket(bucket) {
+  const snapshots = await listSnapshotsIfAllowed(bucket);
+  const obstacle = describeLasting(snapshots ?? []);
+  if (obstacle) {
+    const link = h("a", { href: href(`/buckets/${bucket}/snapshots`) }, "Show the snapshots");
+    const body = [h("p", obstacle), h("p", link)];
+    await messageDialog({ title: `${bucket} cannot be deleted`, body });
+    return;
+  }
   const submit = submitButton("Delete bucket", { danger: true });
   const removal = new Removal(bucket, holdSubmit);
   const choice = checkbox("Delete all objects and versions in it, too", {
@@ -98,11 +108,17 @@ export async function deleteBucket(bucket) {
   }
   async function action({ name, withContent }, signal) {
     if (name !== bucket) throw new ApiError(400, "The name does not match.");
-    if (withContent) await removal.run(signal);
+    if (withContent) {
+      const isGone = await checkForSnapshots(bucket);
+      if (isGone) return;
+      await removal.run(signal);
+    }
     signal.throwIfAborted();
     await s3("DELETE", { bucket }).catch((error) => {
       if (!withContent || error.code !== "BucketNotEmpty") throw error;
-      const problem = "The bucket is kept, because a client has written to it since the count.";
+      const problem = isAboutSnapshots(error)
+        ? error.message
+        : "The bucket is kept, because a client has written to it since the count.";
       throw new ApiError(409, `Deleted ${removal.summary}. ${problem}`);
     });
   }
@@ -110,6 +126,8 @@ export async function deleteBucket(bucket) {
     title: `Delete ${bucket}?`,
     body: [
       h("p", "The bucket and its settings will be deleted. This cannot be undone."),
+      snapshots?.length !== 0 &&
+        h("p", "The temporary snapshots of its rewinds are deleted with it."),
       choice,
       removal.inventory.element,
       field("Type the name of the bucket to confirm", { name: "name", required: true }),
@@ -123,6 +141,35 @@ export async function deleteBucket(bucket) {
   if (!isDone) return;
   toast(`The bucket ${bucket} is deleted.`);
   navigate("/buckets");
+}
+
+function describeLasting(snapshots) {
+  const count = snapshots.filter(({ kind }) => kind !== "temporary").length;
+  if (!count) return "";
+  return `The bucket has ${plural(count, "snapshot")}, which an administrator must first remove. Nothing was deleted.`;
+}
+
+// Throws an ApiError if snapshots keep the bucket from being deleted. A caller who may not list them
+// can only try the deletion, which looks at them first. Resolves to whether that has succeeded.
+async function checkForSnapshots(bucket) {
+  const snapshots = await listSnapshotsIfAllowed(bucket);
+  if (snapshots) {
+    const obstacle = describeLasting(snapshots);
+    if (obstacle) throw new ApiError(409, obstacle);
+    return false;
+  }
+  try {
+    await s3("DELETE", { bucket });
+  } catch (error) {
+    if (error.code !== "BucketNotEmpty" || isAboutSnapshots(error)) throw error;
+    return false;
+  }
+  return true;
+}
+
+// S3 has no error code of its own for this.
+function isAboutSnapshots({ message }) {
+  return message.includes(" has snapshots ");
 }
 
 async function* listContent(bucket, signal) {

@@ -17,6 +17,7 @@ export async function bucketHeader(bucket, current, signal) {
     pageHeader({ title: bucket, crumbs: [{ label: "Buckets", href: href("/buckets") }] }),
     tabs("Bucket", [
       tab("objects", "Objects"),
+      tab("snapshots", "Snapshots"),
       tab("usage", "Usage"),
       tab("permissions", "Permissions"),
       tab("lifecycle", "Lifecycle"),

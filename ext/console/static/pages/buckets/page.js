@@ -72,8 +72,11 @@ async function listAllBuckets(signal) {
     api.get("/buckets", {}, { signal }),
     may("admin:ListBucketUsage") ? api.get("/buckets/usage", {}, { signal }).catch(() => []) : [],
   ]);
-  const counts = new Map(usage.map(({ bucket, objects }) => [bucket, objects]));
-  return buckets.map((row) => ({ ...row, current: counts.get(row.bucket) ?? row.objects }));
+  const counts = new Map(usage.map((row) => [row.bucket, row]));
+  return buckets.map((row) => {
+    const { objects, kept_bytes: kept = 0 } = counts.get(row.bucket) ?? row;
+    return { ...row, current: objects, kept };
+  });
 }
 
 async function findPublic(buckets, signal) {
@@ -113,6 +116,11 @@ function bucketTable(buckets, publicNames) {
       },
       hasUsage && { title: "Objects", numeric: true, cell: ({ current }) => formatCount(current) },
       hasUsage && { title: "Size", numeric: true, cell: quotaCell },
+      buckets.some(({ kept }) => kept) && {
+        title: "Only in snapshots",
+        numeric: true,
+        cell: ({ kept }) => formatBytes(kept),
+      },
       { title: "Created", numeric: true, cell: ({ created_ms: time }) => timeAgo(time) },
       { title: "Actions", actions: true, cell: ({ bucket }) => actions(bucket) },
     ],
@@ -122,6 +130,7 @@ function bucketTable(buckets, publicNames) {
 function actions(bucket) {
   const go = (tab) => () => navigate(`/buckets/${bucket}/${tab}`);
   return menu(`Actions for ${bucket}`, [
+    { label: "Snapshots", icon: "history", onclick: go("snapshots") },
     { label: "Usage", icon: "overview", onclick: go("usage") },
     { label: "Permissions", icon: "policy", onclick: go("permissions") },
     { label: "Settings", icon: "settings", onclick: go("settings") },

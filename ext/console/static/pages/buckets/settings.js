@@ -78,7 +78,12 @@ async function versioning(bucket, signal) {
   };
   return {
     content:
-      content[status] ?? state("neutral", "Off", "Overwritten and deleted objects are lost."),
+      content[status] ??
+      state(
+        "neutral",
+        "Off",
+        "Overwritten and deleted objects are lost, unless a snapshot has them.",
+      ),
     actions: button(isOn ? "Suspend" : "Turn on", {
       "aria-label": `${isOn ? "Suspend" : "Turn on"} versioning`,
       onclick,

@@ -30,6 +30,8 @@ function draw([usage]) {
     figure("Size", formatBytes(usage.counted_bytes), `as counted for ${quota}`),
     usage.tiered_bytes > 0 &&
       figure("On tiers", formatBytes(usage.tiered_bytes), "moved by lifecycle rules"),
+    usage.kept_bytes > 0 &&
+      figure("Only in snapshots", formatBytes(usage.kept_bytes), "not counted for quotas"),
     figure("Objects", formatCount(usage.objects), "that are not deleted"),
     figure(
       "Old versions",

@@ -19,17 +19,23 @@ import { preview } from "./preview.js";
 import { confirmRemoval } from "./removal-dialog.js";
 import { shards } from "./shards.js";
 import { openShareDialog } from "./share.js";
-import { tags } from "./tags.js";
+import { readOnlyTags, tags } from "./tags.js";
 import { versions } from "./versions.js";
 
 const SECTIONS = { Overview: overview, Versions: versions, Tags: tags, Lock: lock, Shards: shards };
+const READ_ONLY_SECTIONS = { Overview: overview, Versions: versions, Tags: readOnlyTags };
 const ENCRYPTIONS = {
   AES256: "With the cluster's key (SSE-S3)",
   "aws:kms": "With a named key (SSE-KMS)",
 };
 
-/** Opens the panel, and resolves when it is closed. `onChange` is called when the object changes. */
-export function openDetails(bucket, key, onChange) {
+/**
+ * Opens the panel for a key in the `view` of a bucket or a snapshot, and resolves when it is closed.
+ * `onChange` is called when the object changes.
+ */
+export function openDetails(view, key, onChange) {
+  const { bucket, isReadOnly } = view;
+  const sections = isReadOnly ? READ_ONLY_SECTIONS : SECTIONS;
   const content = h("div.stack");
   let loading = new AbortController();
   let entry; // a promise of the object as it was when the section was loaded
@@ -41,8 +47,8 @@ export function openDetails(bucket, key, onChange) {
     const signal = AbortSignal.any([dialog.signal, loading.signal]);
     const changed = () => Promise.all([onChange(), show(name)]);
     fill(content, loadingState());
-    const section = await SECTIONS[name]({ bucket, key, signal, changed }).catch(
-      (error) => signal.aborted || failure(error, () => show(name)),
+    const section = await sections[name]({ bucket, key, signal, changed, isReadOnly }).catch(
+      (error) => signal.aborted || failure(error, () => show(name), isReadOnly),
     );
     if (!signal.aborted) fill(content, section);
   }
@@ -50,13 +56,13 @@ export function openDetails(bucket, key, onChange) {
     if (await confirmRemoval(bucket, [(await entry) ?? { key, isDeleted: true }])) dialog.close();
     await onChange();
   }
-  const names = Object.keys(SECTIONS).filter(
+  const names = Object.keys(sections).filter(
     (name) => name !== "Shards" || may("admin:InspectObject"),
   );
   const dialog = openDialog({
     kind: "drawer object-details",
     title: keyText(baseName(key)),
-    subject: keyText(`${bucket}/${key}`),
+    subject: [isReadOnly && [badge("info", "Snapshot"), " "], keyText(`${view.label}/${key}`)],
     body: [
       h(
         "div.actions",
@@ -65,8 +71,12 @@ export function openDetails(bucket, key, onChange) {
           kind: "primary",
           onclick: () => downloadObject(bucket, key),
         }),
-        button("Share", { icon: "link", onclick: () => openShareDialog(bucket, key) }),
-        button("Delete", { icon: "trash", kind: "danger", onclick: remove }),
+        isReadOnly
+          ? view.restoreButton({ key })
+          : [
+              button("Share", { icon: "link", onclick: () => openShareDialog(bucket, key) }),
+              button("Delete", { icon: "trash", kind: "danger", onclick: remove }),
+            ],
       ),
       segmented("Section", {
         options: names.map((name) => [name, name]),
@@ -80,17 +90,17 @@ export function openDetails(bucket, key, onChange) {
   return dialog.closed;
 }
 
-function failure(error, retry) {
+function failure(error, retry, isReadOnly) {
   if (error.status !== 404) return errorState(error, retry);
-  const text = "If the bucket keeps versions, you can restore it under Versions.";
+  const text = `If the bucket keeps versions, you can ${isReadOnly ? "download" : "restore"} it under Versions.`;
   return emptyState({ icon: "trash", title: "This object does not exist", text });
 }
 
-async function overview({ bucket, key, signal }) {
+async function overview({ bucket, key, signal, isReadOnly }) {
   const headers = await headObject({ bucket, key }, signal);
   const [size, type] = [Number(headers["content-length"]), headers["x-stored-content-type"]];
   const acl = await s3("GET", { bucket, key, query: { acl: "" }, signal }).catch(() => null);
-  const grants = publicGrants(acl?.xml);
+  const grants = isReadOnly ? [] : publicGrants(acl?.xml); // a snapshot is never public
   const content = await preview({ bucket, key, size, type, etag: headers.etag }, signal);
   const uri = `s3://${bucket}/${key}`;
   const copy = copyButton(uri, { label: "Copy the S3 URI", iconOnly: true, kind: "quiet small" });

@@ -1,36 +1,30 @@
-// The objects of a bucket, one directory and one page at a time.
+// The objects of a bucket or of a snapshot, one directory and one page at a time.
 
 import { fill, h } from "../../lib/dom.js";
 import { formatBytes, formatCount, plural } from "../../lib/format.js";
 import { debounce } from "../../lib/poll.js";
-import { href, navigate, rememberQuery } from "../../lib/router.js";
-import { s3 } from "../../lib/s3.js";
+import { href, rememberQuery } from "../../lib/router.js";
 import { may } from "../../lib/session.js";
 import { button, menu } from "../../ui/button.js";
-import { formDialog } from "../../ui/dialog.js";
-import { checkbox, field, searchField } from "../../ui/form.js";
+import { checkbox, searchField } from "../../ui/form.js";
 import { icon } from "../../ui/icons.js";
 import { badge, banner } from "../../ui/layout.js";
 import { emptyState, errorState } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
 import { hiddenText, timeAgo } from "../../ui/text.js";
-import { bucketHeader } from "../buckets/header.js";
 import { historyLink } from "../logs/history.js";
+import { openSnapshotView } from "../snapshots/browsing.js";
+import { isSnapshotName } from "../snapshots/listing.js";
+import { BucketView } from "./bucket-view.js";
 import { openDetails } from "./details.js";
 import { downloadArchive, downloadObject } from "./download.js";
 import { entrances } from "./entrances.js";
 import { outermost } from "./expansion.js";
-import { acceptDrops, pickFiles } from "./files.js";
 import { listObjects, listWithDeleted } from "./listing.js";
-import { keyLabel, keyText, requireNoDots } from "./names.js";
-import { checkNullVersion } from "./null-version.js";
+import { keyLabel, keyText } from "./names.js";
 import { pathSteps } from "./path.js";
 import { iconFor } from "./preview.js";
-import { openRelocation } from "./relocation-dialog.js";
-import { confirmRemoval } from "./removal-dialog.js";
-import { openRewind } from "./rewind.js";
 import { findBelow, findInSmallDirectory, MOST_FOLDED } from "./search.js";
-import { openShareDialog } from "./share.js";
 import {
   KEY_ORDER,
   listSorted,
@@ -40,20 +34,18 @@ import {
   sortEntries,
   sortMenu,
 } from "./sorting.js";
-import { enqueueUploads, uploadEvents } from "./uploads.js";
 
 const PAGE_SIZE = 100;
-const UPLOAD_RELOAD_MS = 700;
 
 /** Renders the page. The query has the `prefix`, `find`, `below`, `deleted`, `sort`, and an open `key`. */
 export async function render({ params: { bucket }, query, signal }) {
-  const directory = new Directory(bucket, query, signal);
+  const view = isSnapshotName(bucket)
+    ? await openSnapshotView(bucket, signal)
+    : new BucketView(bucket);
+  const directory = new Directory(view, query, signal);
   const loading = directory.load();
   // A search of all directories may take long, and shows its own progress and errors.
-  const [header] = await Promise.all([
-    bucketHeader(bucket, "objects", signal),
-    !directory.isSearching && loading,
-  ]);
+  const [header] = await Promise.all([view.header(signal), !directory.isSearching && loading]);
   if (query.key) setTimeout(() => signal.aborted || directory.open(query.key));
   return [header, directory.element];
 }
@@ -67,25 +59,25 @@ class Directory {
   #content = h("div.stack");
   #selection = h("div.selection", { hidden: true });
 
-  constructor(bucket, { prefix = "", find = "", below, deleted, sort }, signal) {
+  constructor(view, { prefix = "", find = "", below, deleted, sort }, signal) {
     // In an address that was written by hand, what follows the last slash is the beginning of a name.
     const end = prefix.lastIndexOf("/") + 1;
     [prefix, find] = [prefix.slice(0, end), prefix.slice(end) + find];
-    Object.assign(this, { bucket, prefix, find, signal, showsDeleted: Boolean(deleted) });
+    const { bucket } = view;
+    Object.assign(this, { view, bucket, prefix, find, signal, showsDeleted: Boolean(deleted) });
     this.findsBelow = Boolean(below);
     this.order = Object.hasOwn(ORDERS, sort) ? sort : KEY_ORDER;
     this.element = h(
       "div.stack.directory",
       h(
         "div.row.spread",
-        pathSteps(bucket, prefix, (one) => this.#link({ prefix: one })),
-        this.#actions(),
+        pathSteps(view.label, prefix, (one) => this.#link({ prefix: one })),
+        h("div.actions", view.directoryActions(this)),
       ),
       h("div", this.#filters(), this.#selection),
       this.#content,
     );
-    acceptDrops(signal, keyText(`${bucket}/${prefix}`), (files) => this.#upload(files));
-    this.#reloadAfterUploads();
+    view.attach(this);
   }
 
   /** Whether the entries are the matches in all directories below. */
@@ -111,6 +103,9 @@ class Directory {
         h(
           "div.card",
           errorState(error, () => this.load()),
+          error.status === 403 &&
+            this.view.denialHint &&
+            banner("neutral", h("p", this.view.denialHint)),
           error.status === 403 && entrances(this.bucket, this.prefix, signal),
         ),
       );
@@ -181,57 +176,23 @@ class Directory {
   /** Opens the details of an object. */
   async open(key) {
     this.#remember(key);
-    await openDetails(this.bucket, key, () => this.load());
+    await openDetails(this.view, key, () => this.load());
     if (!this.signal.aborted) this.#remember();
   }
 
   #remember(key) {
     const below = this.findsBelow ? "1" : "";
-    rememberQuery({ prefix: this.prefix, find: this.find, below, ...this.#view, key });
+    rememberQuery({ prefix: this.prefix, find: this.find, below, ...this.#display, key });
   }
 
   // The part of the address that other directories inherit.
-  get #view() {
+  get #display() {
     const sort = this.order === KEY_ORDER ? "" : this.order;
     return { deleted: this.showsDeleted ? "1" : "", sort };
   }
 
   #link(query) {
-    return href(`/objects/${this.bucket}`, { ...this.#view, ...query });
-  }
-
-  #actions() {
-    const { bucket, prefix } = this;
-    const pick = (options) => async () => this.#upload(await pickFiles(options));
-    return h(
-      "div.actions",
-      button("Upload files", { icon: "upload", kind: "primary", onclick: pick() }),
-      button("Upload directory", { icon: "directory", onclick: pick({ directory: true }) }),
-      menu(
-        "More actions for this directory",
-        [
-          { label: "New directory", icon: "plus", onclick: () => this.#createDirectory() },
-          {
-            label: "Download as ZIP",
-            icon: "download",
-            onclick: () => downloadArchive(bucket, prefix),
-          },
-          {
-            label: "What takes the space",
-            icon: "overview",
-            onclick: () => navigate(`/buckets/${bucket}/usage`, { prefix }),
-          },
-          may("admin:GetHistory") && {
-            label: "Who deleted what",
-            icon: "logs",
-            onclick: () => (location.hash = historyLink(bucket, prefix)),
-          },
-          this.#rewindItem(prefix),
-          { label: "Refresh", icon: "refresh", onclick: () => this.load() },
-        ],
-        { icon: "more", iconOnly: true },
-      ),
-    );
+    return href(`/objects/${this.bucket}`, { ...this.#display, ...query });
   }
 
   #filters() {
@@ -308,19 +269,15 @@ class Directory {
     if (this.isSearching) {
       const title = this.#page.next ? "The search was stopped" : "No more keys match";
       const link = h("a", { href: historyLink(this.bucket, this.prefix) }, "See what was deleted");
-      return emptyState({ icon: "search", title, action: may("admin:GetHistory") && link });
+      const hasHistory = may("admin:GetHistory") && !this.view.isReadOnly;
+      return emptyState({ icon: "search", title, action: hasHistory && link });
     }
     if (this.find || this.#cursors.length > 1) {
       const limit = ` With more than ${formatCount(MOST_FOLDED)} of them, it is case-sensitive, unlike “In all directories below”.`;
       const text = `This compares the beginning of the names in this directory.${this.#sorted?.isFolded ? "" : limit}`;
       return emptyState({ icon: "search", title: "No more names match", text });
     }
-    return emptyState({
-      icon: "upload",
-      tone: "info",
-      title: this.prefix ? "This directory is empty" : "This bucket is empty",
-      text: "Drop files or directories of any size here to upload them.",
-    });
+    return this.view.emptyState(this);
   }
 
   #relativeName({ key, isDirectory }) {
@@ -360,8 +317,6 @@ class Directory {
     const { bucket } = this;
     const { key, isDirectory } = entry;
     const isObject = !isDirectory && !entry.isDeleted;
-    const relocate = (label, icon) =>
-      this.#canRelocate(entry) && { label, icon, onclick: () => this.#relocate(label, [entry]) };
     return menu(`Actions for ${keyLabel(this.#relativeName(entry))}`, [
       !isDirectory && { label: "Details", icon: "info", onclick: () => this.open(key) },
       isObject && {
@@ -369,17 +324,12 @@ class Directory {
         icon: "download",
         onclick: () => downloadObject(bucket, key),
       },
-      isObject && { label: "Share", icon: "link", onclick: () => openShareDialog(bucket, key) },
       isDirectory && {
         label: "Download as ZIP",
         icon: "download",
         onclick: () => downloadArchive(bucket, key),
       },
-      relocate("Rename", "edit"),
-      relocate("Move", "move"),
-      relocate("Copy", "copy"),
-      isDirectory && this.#rewindItem(key),
-      { label: "Delete", icon: "trash", kind: "danger", onclick: () => this.#remove([entry]) },
+      ...this.view.entryItems(this, entry),
     ]);
   }
 
@@ -436,10 +386,6 @@ class Directory {
     const items = outermost(chosen);
     const names = items.map(({ key }) => key.slice(this.prefix.length));
     const download = () => downloadArchive(this.bucket, this.prefix, names);
-    const movable = items.filter((entry) => this.#canRelocate(entry));
-    const relocate = (label, icon) =>
-      movable.length > 0 &&
-      button(label, { icon, kind: "small", onclick: () => this.#relocate(label, movable) });
     this.#selection.hidden = !chosen.length;
     fill(
       this.#selection,
@@ -449,13 +395,7 @@ class Directory {
         `${formatCount(chosen.length)} of ${formatCount(entries.length)} selected`,
       ),
       button("Download as ZIP", { icon: "download", kind: "small", onclick: download }),
-      relocate("Move", "move"),
-      relocate("Copy", "copy"),
-      button("Delete", {
-        icon: "trash",
-        kind: "small danger",
-        onclick: () => this.#remove(items),
-      }),
+      this.view.selectionButtons(this, items),
       button("Clear the selection", {
         icon: "close",
         iconOnly: true,
@@ -463,65 +403,5 @@ class Directory {
         onclick: () => this.#select([]),
       }),
     );
-  }
-
-  // An object that is named like the directory has no name of its own, and moves only with it.
-  #canRelocate({ key, isDirectory, isDeleted }) {
-    return !isDeleted && (isDirectory || !key.endsWith("/"));
-  }
-
-  async #relocate(verb, entries) {
-    await openRelocation(verb, this.bucket, entries);
-    await this.load();
-  }
-
-  #rewindItem(prefix) {
-    const onclick = async () => {
-      await openRewind(this.bucket, prefix);
-      await this.load();
-    };
-    return may("admin:RewindBucket") && { label: "Rewind", icon: "history", onclick };
-  }
-
-  async #remove(entries) {
-    await confirmRemoval(this.bucket, entries);
-    await this.load(); // even a cancelled removal may have deleted some objects
-  }
-
-  #upload(files) {
-    enqueueUploads(this.bucket, this.prefix, files);
-  }
-
-  #reloadAfterUploads() {
-    let timer = null;
-    const reload = () => {
-      timer = null;
-      this.load();
-    };
-    const onStored = ({ detail: { bucket, key } }) => {
-      if (bucket !== this.bucket || !key.startsWith(this.prefix)) return;
-      timer ??= setTimeout(reload, UPLOAD_RELOAD_MS);
-    };
-    uploadEvents.addEventListener("stored", onStored, { signal: this.signal });
-  }
-
-  #createDirectory() {
-    const hint = "S3 has no directories. This stores an empty object whose key ends with a slash.";
-    return formDialog({
-      title: "New directory",
-      subject: ["In ", keyText(`${this.bucket}/${this.prefix}`)],
-      body: field("Name", { name: "name", required: true, hint }),
-      submit: "Create",
-      action: async ({ name }, signal) => {
-        requireNoDots(name);
-        const key = `${this.prefix}${name.replace(/\/$/, "")}/`;
-        await checkNullVersion(this.bucket, key, signal);
-        const headers = { "If-None-Match": "*" }; // an object with this key may hold data
-        await s3("PUT", { bucket: this.bucket, key, headers, body: new Blob() }).catch((error) => {
-          if (error.status !== 412) throw error;
-        });
-        navigate(`/objects/${this.bucket}`, { prefix: key });
-      },
-    });
   }
 }

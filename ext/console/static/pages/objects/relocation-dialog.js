@@ -109,7 +109,7 @@ class RelocationDialog {
       this.#preview,
       checkbox("Replace objects that have the same name", {
         name: "replaces",
-        hint: "They are lost, unless their bucket keeps versions.",
+        hint: "They are lost, unless their bucket keeps versions or a snapshot has them.",
       }),
       this.#replacements.element,
     );

@@ -7,6 +7,7 @@ import { confirmDialog, submitButton } from "../../ui/dialog.js";
 import { checkbox } from "../../ui/form.js";
 import { toast } from "../../ui/toast.js";
 import { readVersioningIfAllowed } from "../buckets/configuration.js";
+import { snapshotException } from "../snapshots/listing.js";
 import { expand } from "./expansion.js";
 import { entryList } from "./names.js";
 import { Removal } from "./removal.js";
@@ -14,14 +15,17 @@ import { Removal } from "./removal.js";
 /** Asks, and then deletes the entries of a listing. Resolves to true if all that was listed is gone. */
 export async function confirmRemoval(bucket, entries) {
   const readVersioning = () => readVersioningIfAllowed(bucket);
-  const versioning = await readVersioning();
+  const [versioning, exception] = await Promise.all([
+    readVersioning(),
+    snapshotException(bucket, "except from a snapshot"),
+  ]);
   const submit = submitButton("Delete", { danger: true });
   const removal = new Removal(bucket, () => (submit.disabled = !removal.inventory.entries));
   const consequence = h("p");
   function prepare(withVersions) {
     const text = withVersions
-      ? "Nothing of this can be restored."
-      : describeConsequence(versioning);
+      ? `Nothing of this can be restored${exception}.`
+      : describeConsequence(versioning, exception);
     fill(consequence, `${text} What is written from now on is kept.`);
     removal.prepare((signal) => expand(bucket, entries, { withVersions, signal }), {
       withVersions,
@@ -36,7 +40,7 @@ export async function confirmRemoval(bucket, entries) {
       consequence,
       versioning &&
         checkbox("Delete all versions, too", {
-          hint: "This cannot be undone.",
+          hint: `This cannot be undone${exception}.`,
           onchange: ({ target }) => prepare(target.checked),
         }),
       removal.element,
@@ -51,13 +55,13 @@ export async function confirmRemoval(bucket, entries) {
   return isDone;
 }
 
-function describeConsequence(versioning) {
+function describeConsequence(versioning, exception) {
   if (versioning === null) {
-    return "This can be undone only if the bucket keeps versions, which your policies do not let you see.";
+    return "This can be undone only if the bucket keeps versions or snapshots, which your policies do not let you see.";
   }
   const consequences = {
     Enabled: "The bucket keeps versions, so deleted objects can be restored.",
-    Suspended: "Versioning is suspended. What was written without versioning cannot be restored.",
+    Suspended: `Versioning is suspended. What was written without versioning cannot be restored${exception}.`,
   };
-  return consequences[versioning] ?? "This cannot be undone.";
+  return consequences[versioning] ?? `This cannot be undone${exception}.`;
 }

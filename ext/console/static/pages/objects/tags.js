@@ -4,15 +4,24 @@ import { fill, h } from "../../lib/dom.js";
 import { children, s3, textOf, xml } from "../../lib/s3.js";
 import { Shown, unlessMissing } from "../../lib/shown.js";
 import { button, whileBusy } from "../../ui/button.js";
-import { errorBanner } from "../../ui/states.js";
+import { facts } from "../../ui/layout.js";
+import { emptyState, errorBanner } from "../../ui/states.js";
 import { toast } from "../../ui/toast.js";
 import { findObject } from "./listing.js";
+import { keyText } from "./names.js";
 
 /** Returns the tags of a version, by default the current one, as `[name, value]` pairs. */
 export async function readTags({ bucket, key, versionId, signal }) {
   const response = await s3("GET", { bucket, key, query: { tagging: "", versionId }, signal });
   const [tagSet] = children(response.xml, "TagSet");
   return children(tagSet, "Tag").map((tag) => [textOf(tag, "Key"), textOf(tag, "Value")]);
+}
+
+/** Renders the section for an object that cannot be changed. */
+export async function readOnlyTags({ bucket, key, signal }) {
+  const pairs = await readTags({ bucket, key, signal });
+  if (!pairs.length) return emptyState({ title: "This object has no tags" });
+  return facts(pairs.map(([name, value]) => [keyText(name), value && keyText(value)]));
 }
 
 /** Renders the section. `changed` renders it again. */

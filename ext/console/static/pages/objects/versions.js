@@ -11,6 +11,7 @@ import { badge } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
 import { toast } from "../../ui/toast.js";
 import { readVersioningIfAllowed } from "../buckets/configuration.js";
+import { snapshotException } from "../snapshots/listing.js";
 import { copyObject, headObject } from "./copy.js";
 import { downloadObject } from "./download.js";
 import { listVersions } from "./listing.js";
@@ -19,7 +20,7 @@ import { keyText } from "./names.js";
 const PAGE_SIZE = 50;
 
 /** Renders the section. `changed` must be called after a change. */
-export async function versions({ bucket, key, signal, changed }) {
+export async function versions({ bucket, key, signal, changed, isReadOnly }) {
   const [list, more] = [h("ol.versions"), h("div")];
   let shown; // the newest version, which a restored one supersedes
   async function load(cursor) {
@@ -32,7 +33,7 @@ export async function versions({ bucket, key, signal, changed }) {
     });
     const own = entries.filter((entry) => entry.key === key);
     shown ??= new Shown("The object has changed", own[0], () => findNewest(bucket, key));
-    list.append(...own.map((version) => row(bucket, version, { shown, changed })));
+    list.append(...own.map((version) => row(bucket, version, { shown, changed, isReadOnly })));
     fill(more, next?.key === key && button("Show older versions", { onclick: () => load(next) }));
     return own;
   }
@@ -40,7 +41,9 @@ export async function versions({ bucket, key, signal, changed }) {
   if (!found.length) return emptyState({ icon: "history", title: "This object has no versions" });
   const hasNoHistory = found.length === 1 && found[0].versionId === "null";
   const isUnversioned =
-    hasNoHistory && ["", "Suspended"].includes(await readVersioningIfAllowed(bucket, signal));
+    hasNoHistory &&
+    !isReadOnly &&
+    ["", "Suspended"].includes(await readVersioningIfAllowed(bucket, signal));
   const hint =
     "Turn on versioning in the bucket's settings to keep what is overwritten or deleted.";
   return [list, more, isUnversioned && h("p.hint", hint)];
@@ -51,7 +54,7 @@ async function findNewest(bucket, key) {
   return entries.find((entry) => entry.key === key);
 }
 
-function row(bucket, version, { shown, changed }) {
+function row(bucket, version, { shown, changed, isReadOnly }) {
   const { key, versionId, isLatest, isDeleted } = version;
   const time = formatExactTime(version.modified);
   const subject = keyText(`${bucket}/${key}`);
@@ -76,7 +79,7 @@ function row(bucket, version, { shown, changed }) {
     await changed();
   }
   async function remove() {
-    const body = `The version ${versionId} of ${time} will be deleted for good.`;
+    const body = `The version ${versionId} of ${time} will be deleted for good${await snapshotException(bucket, "unless a snapshot has it")}.`;
     const title = "Delete this version?";
     if (await confirmDialog({ title, subject, body, submit: "Delete", action: erase })) {
       await changed();
@@ -98,7 +101,8 @@ function row(bucket, version, { shown, changed }) {
         h("span.mono", versionId),
       ),
     ),
-    isLatest === isDeleted &&
+    !isReadOnly &&
+      isLatest === isDeleted &&
       button(isDeleted ? "Undo" : "Restore", { icon: "history", kind: "small", onclick: restore }),
     menu(`Actions for the version of ${time}`, [
       !isDeleted && {
@@ -106,7 +110,7 @@ function row(bucket, version, { shown, changed }) {
         icon: "download",
         onclick: () => downloadObject(bucket, key, versionId),
       },
-      { label: "Delete for good", icon: "trash", kind: "danger", onclick: remove },
+      !isReadOnly && { label: "Delete for good", icon: "trash", kind: "danger", onclick: remove },
     ]),
   );
 }
@@ -133,7 +137,7 @@ async function confirmUnlessVersioned(bucket, subject) {
   return confirmDialog({
     title: "Restore this version?",
     subject,
-    body: `${condition}, this replaces the version "null" for good. That is what was last written without versioning.`,
+    body: `${condition}, this replaces the version "null" for good${await snapshotException(bucket, "unless a snapshot has it")}. That is what was last written without versioning.`,
     submit: "Restore",
   });
 }

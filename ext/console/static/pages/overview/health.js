@@ -20,6 +20,7 @@ export function healthSummary(signal) {
     toleranceFigure(status),
     membersFigure(status),
     capacityFigure(status),
+    snapshotsFigure(status),
   ];
   const loadUsage = () => api.get("/buckets/usage", {}, { signal }).catch(() => null);
   // The usage needs a quorum, so the verdict must not wait for it.
@@ -118,6 +119,12 @@ function membersFigure({ nodes, drives }) {
   ];
   const up = nodes.filter((node) => node.is_up).length;
   return figure("Drives in service", count, `${up} of ${plural(nodes.length, "node")} up`);
+}
+
+function snapshotsFigure({ snapshots }) {
+  if (!snapshots?.count && !snapshots?.kept_bytes) return null;
+  const detail = `${plural(snapshots.count, "snapshot")} of ${plural(snapshots.buckets, "bucket")}`;
+  return figure("Only in snapshots", formatBytes(snapshots.kept_bytes), detail);
 }
 
 function storedFigure(buckets) {
