@@ -40,7 +40,7 @@ class RewindPlan(AdminResponse, frozen=True):
     """A page of what a rewind would do. Keep the times of the first page."""
 
     page: RewindPage
-    to_ms: int  # the date of a snapshot only labels it
+    to_ms: int  # for a snapshot, its date, by which RewindBucket recognizes it
     undo_ms: (
         int  # the present time, to which a second rewind can return if there is no `undo_snapshot`
     )

@@ -16,10 +16,13 @@ from tests.e2e.console.steps import (
     fill_bucket,
     fill_form,
     listed,
+    open_rewind,
     press_through,
     sign_in_with_policy,
     submit,
 )
+from tests.support.e2e.commands import text_output
+from tests.support.upgrade.frozen_stores import running_frozen_store
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -69,7 +72,7 @@ def test_a_snapshot_is_taken_shows_its_space_and_is_removed(console, page, node)
 
     choose(page, "monday", "Remove")
     send_request(node.state, api.RemoveSnapshot("photos", "monday"))
-    take(node, "photos", "monday")
+    removed = take(node, "photos", "monday")
     console.press("Remove")
     expect(alert(page)).to_contain_text("was removed meanwhile")
     submit(console, "Cancel")
@@ -79,6 +82,8 @@ def test_a_snapshot_is_taken_shows_its_space_and_is_removed(console, page, node)
     console.check("snapshots-remove")
     submit(console, "Remove")
     expect(page.get_by_text("This bucket has no snapshots")).to_be_visible()
+    console.visit(f"/objects/{removed}")
+    expect(page.get_by_text("This snapshot does not exist")).to_be_visible()
 
 
 def test_a_snapshot_is_browsed_and_offers_no_change(console, page, node):
@@ -106,9 +111,9 @@ def test_a_snapshot_is_browsed_and_offers_no_change(console, page, node):
     expect(details).to_contain_text("second")
     console.check("snapshot-details")
     assert download(page, lambda: console.press("Download")).read_bytes() == b"second"
-    details.get_by_text("Tags", exact=True).click()
+    details.get_by_role("radio", name="Tags").check()
     expect(details.get_by_role("definition")).to_have_text(["ann"])
-    details.get_by_text("Versions", exact=True).click()
+    details.get_by_role("radio", name="Versions").check()
     details.get_by_role("button", name="Actions for the version").nth(1).click()
     expect(page.get_by_role("menuitem")).to_have_text(["Download"])
     assert download(page, page.get_by_role("menuitem").click).read_bytes() == b"first"
@@ -248,3 +253,19 @@ def test_users_learn_which_permission_they_lack(console, node):
     expect(page.get_by_text("This is a read-only snapshot")).to_be_visible()
     page.get_by_role("button", name="Actions for k").click()
     expect(page.get_by_role("menuitem")).to_have_text(["Details", "Download"])
+
+
+def test_a_store_of_the_last_release_is_told_to_upgrade(console, tmp_path, monkeypatch):
+    monkeypatch.setenv("STORECTL_ADMIN_LISTEN", "127.0.0.1:0")
+    with running_frozen_store(tmp_path, "release-7a7e0200") as node:
+        console.sign_in(node)
+        page = console.page
+        console.visit("/buckets/plain/snapshots")
+        expect(page.get_by_role("main")).to_contain_text("run storectl cluster upgrade")
+        expect(page.get_by_role("button", name="Take a snapshot")).to_have_count(0)
+        console.visit("/objects/plain")
+        open_rewind(console)
+        text_output(node, "cluster", "upgrade", "--yes")
+        submit(console, "Cancel")
+        console.visit("/buckets/plain/snapshots")
+        expect(page.get_by_role("button", name="Take a snapshot")).to_be_visible()

@@ -41,7 +41,7 @@ export function openDetails(view, key, onChange) {
   let entry; // a promise of the object as it was when the section was loaded
   async function show(name) {
     entry = findObject(bucket, key);
-    entry.catch(() => null); // only a deletion needs it, and then reports the error
+    entry.catch(() => null); // a deletion, which needs it, reports the error
     loading.abort();
     loading = new AbortController();
     const signal = AbortSignal.any([dialog.signal, loading.signal]);
@@ -56,6 +56,7 @@ export function openDetails(view, key, onChange) {
     if (await confirmRemoval(bucket, [(await entry) ?? { key, isDeleted: true }])) dialog.close();
     await onChange();
   }
+  const restore = h("span");
   const names = Object.keys(sections).filter(
     (name) => name !== "Shards" || may("admin:InspectObject"),
   );
@@ -72,7 +73,7 @@ export function openDetails(view, key, onChange) {
           onclick: () => downloadObject(bucket, key),
         }),
         isReadOnly
-          ? view.restoreButton({ key })
+          ? restore
           : [
               button("Share", { icon: "link", onclick: () => openShareDialog(bucket, key) }),
               button("Delete", { icon: "trash", kind: "danger", onclick: remove }),
@@ -87,6 +88,11 @@ export function openDetails(view, key, onChange) {
     ],
   });
   show(names[0]);
+  if (isReadOnly)
+    entry.then(
+      (found) => fill(restore, found && view.restoreButton(found)),
+      () => null,
+    );
   return dialog.closed;
 }
 

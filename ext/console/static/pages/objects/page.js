@@ -13,8 +13,7 @@ import { emptyState, errorState } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
 import { hiddenText, timeAgo } from "../../ui/text.js";
 import { historyLink } from "../logs/history.js";
-import { openSnapshotView } from "../snapshots/browsing.js";
-import { isSnapshotName } from "../snapshots/listing.js";
+import { findSnapshotView } from "../snapshots/browsing.js";
 import { BucketView } from "./bucket-view.js";
 import { openDetails } from "./details.js";
 import { downloadArchive, downloadObject } from "./download.js";
@@ -39,9 +38,7 @@ const PAGE_SIZE = 100;
 
 /** Renders the page. The query has the `prefix`, `find`, `below`, `deleted`, `sort`, and an open `key`. */
 export async function render({ params: { bucket }, query, signal }) {
-  const view = isSnapshotName(bucket)
-    ? await openSnapshotView(bucket, signal)
-    : new BucketView(bucket);
+  const view = (await findSnapshotView(bucket, signal)) ?? new BucketView(bucket);
   const directory = new Directory(view, query, signal);
   const loading = directory.load();
   // A search of all directories may take long, and shows its own progress and errors.

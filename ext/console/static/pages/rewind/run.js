@@ -89,7 +89,8 @@ async function confirmAndRun(rewind, tally, hint) {
   const [subject, status, done] = [keyText(placeOf(goal)), h("div.stack"), new Tally()];
   const request = { ...goal, to_ms, planned, needs_snapshot: Boolean(rewind.undo_snapshot) };
   const noun = verb.toLowerCase();
-  const wayOn = `To continue or undo it, open the bucket in this tab of the browser, and choose Rewind.`;
+  const wayOn =
+    "To continue or undo it, open the bucket in this tab of the browser, and choose Rewind.";
   let [after, hasBegun] = ["", false];
   async function action(_, signal) {
     hasBegun = true;

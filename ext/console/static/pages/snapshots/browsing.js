@@ -1,6 +1,5 @@
 // What the page of objects shows and offers for a snapshot, which can only be read and restored from.
 
-import { ApiError } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { formatExactTime } from "../../lib/format.js";
 import { href } from "../../lib/router.js";
@@ -14,14 +13,14 @@ import { downloadArchive } from "../objects/download.js";
 import { keyText } from "../objects/names.js";
 import { askForPlan, placeOf, readPlan } from "../rewind/plan.js";
 import { carryOut } from "../rewind/run.js";
-import { findSnapshot, shownSnapshot } from "./listing.js";
+import { findSnapshot, isSnapshot, isSnapshotName, shownSnapshot } from "./listing.js";
 
-/** Resolves to the view of the snapshot that S3 shows under this name. See BucketView. */
-export async function openSnapshotView(readableName, signal) {
-  if (!may("admin:ListSnapshots")) return new SnapshotView(readableName, null);
-  const snapshot = await findSnapshot(readableName, signal);
-  if (!snapshot) throw new ApiError(404, "This snapshot does not exist. It may have been removed.");
-  return new SnapshotView(readableName, snapshot);
+/** Resolves to the view of the snapshot that S3 shows under a name, or to null for a bucket. See BucketView. */
+export async function findSnapshotView(name, signal) {
+  if (!isSnapshotName(name)) return null;
+  const snapshot = may("admin:ListSnapshots") ? await findSnapshot(name, signal) : null;
+  const exists = snapshot !== null || (await isSnapshot(name, signal));
+  return exists ? new SnapshotView(name, snapshot) : null;
 }
 
 class SnapshotView {
@@ -60,7 +59,7 @@ class SnapshotView {
   directoryActions({ prefix }) {
     const label = prefix ? "Restore this directory" : "Restore everything";
     return [
-      this.#restoreButton(label, { key: prefix, isDirectory: true }),
+      this.restoreButton({ key: prefix, isDirectory: true }, label),
       button("Download as ZIP", {
         icon: "download",
         onclick: () => downloadArchive(this.bucket, prefix),
@@ -81,12 +80,8 @@ class SnapshotView {
     return emptyState({ title: `${prefix ? "This directory" : "The bucket"} was empty` });
   }
 
-  /** Returns the button for the details of an object. */
-  restoreButton(entry) {
-    return this.#restoreButton("Restore", entry);
-  }
-
-  #restoreButton(label, entry) {
+  /** Returns the button that restores an entry, or false if that is impossible. */
+  restoreButton(entry, label = "Restore") {
     const onclick = () => this.#restore(entry);
     return this.#canRestore(entry) && button(label, { icon: "history", onclick });
   }

@@ -1,6 +1,7 @@
 // Finds the snapshots of a bucket, and the snapshot that a name of S3 stands for.
 
-import { api } from "../../lib/api.js";
+import { api, ApiError } from "../../lib/api.js";
+import { s3 } from "../../lib/s3.js";
 import { may } from "../../lib/session.js";
 import { Shown, unlessMissing } from "../../lib/shown.js";
 
@@ -25,9 +26,25 @@ export async function snapshotException(bucket, clause) {
   return snapshots?.length === 0 ? "" : `, ${clause}`;
 }
 
-/** Returns whether this is a name under which S3 shows a snapshot. */
+/** Returns whether a name has the form of those under which S3 shows snapshots. */
 export function isSnapshotName(name) {
   return READABLE_NAME.test(name);
+}
+
+/**
+ * Resolves to whether S3 shows a snapshot under such a name. A bucket may have got it before the form
+ * was reserved, and only a snapshot refuses the request for its ACL with these words.
+ */
+export function isSnapshot(name, signal) {
+  return s3("GET", { bucket: name, query: { acl: "" }, signal }).then(
+    () => false,
+    (error) => {
+      if (error.status === 404)
+        throw new ApiError(404, "This snapshot does not exist. It may have been removed.");
+      if (error.status !== 403) throw error;
+      return error.message.includes("is a snapshot");
+    },
+  );
 }
 
 /** Resolves to the SnapshotInfo for such a name, or to null if there is no such snapshot. */

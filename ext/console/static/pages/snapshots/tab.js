@@ -99,11 +99,10 @@ function snapshotTable(snapshots) {
 
 function kindOf({ kind, expires_ms: end, can_undo_rewind: canUndo }) {
   const labels = { manual: "Manual", scheduled: "Scheduled", temporary: "Temporary" };
-  return h(
-    "div",
+  return [
     badge("neutral", canUndo ? "Before a rewind" : labels[kind]),
-    end && h("p.muted.small.nowrap", `until ${formatTime(end)}`),
-  );
+    end && h("span.muted.small.nowrap", ` until ${formatTime(end)}`),
+  ];
 }
 
 function actions(snapshot, hasUndo) {
@@ -112,11 +111,15 @@ function actions(snapshot, hasUndo) {
     may("admin:RewindBucket") && { label, icon: "history", onclick: () => open().then(refresh) };
   const undo = () =>
     openUndo({ goal: { bucket }, undo_snapshot: name, undo_ms: snapshot.created_ms });
+  const rewind = async () => {
+    await shownSnapshot(snapshot).confirm();
+    await openRewind(bucket, "", name);
+  };
   const browse = () => navigate(`/objects/${snapshot.readable_as}`);
   return menu(`Actions for ${name}`, [
     { label: "Browse", icon: "directory", onclick: browse },
     snapshot.can_undo_rewind && rewindItem("Undo the rewind", undo),
-    rewindItem("Rewind the bucket to it", () => openRewind(bucket, "", name)),
+    rewindItem("Rewind the bucket to it", rewind),
     may("admin:RemoveSnapshot") && {
       label: "Remove",
       icon: "trash",
