@@ -135,7 +135,8 @@ def snapshot_schedule(
     own = listing.buckets[0].schedule if bucket else None
     old = listing.schedule if own is None else own
     new = listing.schedule if inherit else wanted
-    if not yes and _keeps_fewer(old, new):
+    affected = [one for one in listing.buckets if bucket or one.schedule is None]
+    if not yes and _keeps_fewer(old, new, affected):
         print_warning(
             f"The schedule so far: {describe_schedule(old)}. The scheduled snapshots that the new one does not keep "
             "are removed for good."
@@ -146,7 +147,11 @@ def snapshot_schedule(
     paragraph(f"schedule of {scope}: {describe_schedule(new)}")
 
 
-def _keeps_fewer(old: api.SnapshotSchedule, new: api.SnapshotSchedule) -> bool:
+def _keeps_fewer(
+    old: api.SnapshotSchedule, new: api.SnapshotSchedule, buckets: list[api.BucketSnapshots]
+) -> bool:
     if new == api.SnapshotSchedule():
         return False  # no snapshot is removed without a schedule
+    if old == api.SnapshotSchedule():  # an earlier one may have left any number of snapshots
+        return any(one.kind == "scheduled" for bucket in buckets for one in bucket.snapshots)
     return new.hourly < old.hourly or new.daily < old.daily or new.weekly < old.weekly

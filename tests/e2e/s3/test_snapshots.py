@@ -307,6 +307,10 @@ def test_a_schedule_protects_future_buckets_and_names_those_that_it_cannot(tmp_p
         assert "use --yes" in text_output(
             node, "snapshot", "schedule", "--all", "--daily=1", status=exits.USAGE
         )
+        text_output(node, "snapshot", "schedule", "--all", "--off")
+        assert "use --yes" in text_output(
+            node, "snapshot", "schedule", "--all", "--daily=1", status=exits.USAGE
+        )
         assert "tiered" in text_output(
             node, "snapshot", "create", "--all", "now", status=exits.FAILED
         )
