@@ -19,18 +19,24 @@ def print_created(created: Sequence[SnapshotInfo]) -> None:
     """Prints the output of `snapshot create`."""
     if not created:
         paragraph("no snapshot was taken")
-    for one in created:
+    for snapshot in created:
         paragraph(
-            f"snapshot {one.name} of bucket {one.bucket} taken, readable as s3://{one.readable_as}"
+            f"snapshot {snapshot.name} of bucket {snapshot.bucket} taken, readable as s3://{snapshot.readable_as}"
         )
 
 
 def print_snapshots(listing: SnapshotList) -> None:
     """Prints the output of `snapshot list`."""
     rows = [
-        (one.bucket, one.name, format_time(one.created_ms), _describe_kind(one), one.readable_as)
+        (
+            snapshot.bucket,
+            snapshot.name,
+            format_time(snapshot.created_ms),
+            _describe_kind(snapshot),
+            snapshot.readable_as,
+        )
         for bucket in listing.buckets
-        for one in bucket.snapshots
+        for snapshot in bucket.snapshots
     ]
     if rows:
         table(("bucket", "name", "taken (UTC)", "kind", "readable as"), rows)

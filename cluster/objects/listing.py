@@ -185,10 +185,12 @@ class _VersionPage:
         newest = listed[:1] if behind is None else await shown.list_versions(None, 1)
         return [
             VersionEntry(
-                key=key, version=one.version, is_latest=one.version.order == newest[0].version.order
+                key=key,
+                version=found.version,
+                is_latest=found.version.order == newest[0].version.order,
             )
-            for one in listed
-            if not (self._only_current and one.version.delete_marker)
+            for found in listed
+            if not (self._only_current and found.version.delete_marker)
         ]
 
     def _finish(self, corrupt_rows: Iterable[RowKey], *, has_more: bool) -> VersionListing:
@@ -208,7 +210,7 @@ async def list_key_versions(
     state = (await context.registers.read(ref)).state
     if bucket.view is not None:
         shown = KeyInSnapshot(context.registers, ref, state, bucket.view.snapshot.generation)
-        return [one.version for one in await shown.list_versions(behind, count)]
+        return [found.version for found in await shown.list_versions(behind, count)]
     _, versions = await read_versions(context.registers, ref, state, behind, count)
     return versions[:count]
 

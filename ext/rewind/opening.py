@@ -63,7 +63,7 @@ class Targets:
             whole = TimeTarget(objects, point, rewind.prefix, find_deleted)
         else:
             taken = (self.bucket.snapshots or Snapshots()).taken
-            snapshot = next(one for one in taken if one.generation == rewind.generation)
+            snapshot = next(target for target in taken if target.generation == rewind.generation)
             whole = SnapshotTarget(objects, present, await self._open_view(snapshot), rewind.prefix)
         only_key = rewind.prefix.encode() if rewind.is_one_key else None
         return Selection(whole, only_key, rewind.only_adds)

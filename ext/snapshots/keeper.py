@@ -82,10 +82,10 @@ class SnapshotKeeper:
         overview = await document.read()
         summaries = await self._store.list_buckets()
         found = _Pass(overview.schedule)
-        wanted = [one for one in summaries if one.uses_snapshots or overview.schedule]
-        await run_for_each(wanted, lambda one: self._visit(found, one), _BUCKETS_AT_ONCE)
+        wanted = [summary for summary in summaries if summary.uses_snapshots or overview.schedule]
+        await run_for_each(wanted, lambda summary: self._visit(found, summary), _BUCKETS_AT_ONCE)
         counts = await self._store.usage(found.with_snapshots)
-        taken = [len((one.snapshots or Snapshots()).taken) for one in found.with_snapshots]
+        taken = [len((bucket.snapshots or Snapshots()).taken) for bucket in found.with_snapshots]
         survey = Survey(
             snapshots=sum(taken),
             buckets=sum(map(bool, taken)),

@@ -45,7 +45,7 @@ async def _list(context: AdminContext, request: api.ListSnapshots) -> api.Snapsh
             if (bucket := await find_again(store, summary)) is not None:
                 buckets.append(bucket)
 
-        summaries = [one for one in await store.list_buckets() if one.uses_snapshots]
+        summaries = [summary for summary in await store.list_buckets() if summary.uses_snapshots]
         await run_for_each(summaries, read, BUCKETS_AT_ONCE)
         buckets.sort(key=lambda bucket: bucket.name)
     listed = []
@@ -56,7 +56,7 @@ async def _list(context: AdminContext, request: api.ListSnapshots) -> api.Snapsh
             listed.append(
                 api.BucketSnapshots(
                     bucket=bucket.name,
-                    snapshots=[describe_snapshot(bucket, one) for one in snapshots.taken],
+                    snapshots=[describe_snapshot(bucket, taken) for taken in snapshots.taken],
                     schedule=None if own is None else api.SnapshotSchedule(*astuple(own)),
                     kept_bytes=counts.kept_bytes,
                     is_freeing_space=bool(snapshots.unpruned),

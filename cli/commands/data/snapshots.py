@@ -40,7 +40,7 @@ def snapshot_create(
         if bucket is None:
             raise click.UsageError("name a bucket, or give --all")
         created = call_node(state, api.CreateSnapshot(bucket, name or ""))
-        show(created, lambda one: print_created([one]), as_json=as_json)
+        show(created, lambda taken: print_created([taken]), as_json=as_json)
         return
     if name is not None:
         raise click.UsageError("with --all, give only the name of the snapshots")
@@ -135,7 +135,7 @@ def snapshot_schedule(
     own = listing.buckets[0].schedule if bucket else None
     old = listing.schedule if own is None else own
     new = listing.schedule if inherit else wanted
-    affected = [one for one in listing.buckets if bucket or one.schedule is None]
+    affected = [listed for listed in listing.buckets if bucket or listed.schedule is None]
     if not yes and _keeps_fewer(old, new, affected):
         print_warning(
             f"The schedule so far: {describe_schedule(old)}. The scheduled snapshots that the new one does not keep "
@@ -153,5 +153,5 @@ def _keeps_fewer(
     if new == api.SnapshotSchedule():
         return False  # no snapshot is removed without a schedule
     if old == api.SnapshotSchedule():  # an earlier one may have left any number of snapshots
-        return any(one.kind == "scheduled" for bucket in buckets for one in bucket.snapshots)
+        return any(taken.kind == "scheduled" for bucket in buckets for taken in bucket.snapshots)
     return new.hourly < old.hourly or new.daily < old.daily or new.weekly < old.weekly

@@ -279,7 +279,7 @@ class Buckets:
         names = [parsed.stem]
         if parsed.may_be_cut:
             similar = await self.list(prefix=parsed.stem)
-            names = [one.name for one in similar if one.bucket_id.startswith(parsed.id_start)]
+            names = [other.name for other in similar if other.bucket_id.startswith(parsed.id_start)]
         for bucket_name in names:
             with contextlib.suppress(NotFoundError):
                 bucket = await self.get(bucket_name)
