@@ -6,12 +6,12 @@ from typing import Any
 
 from cluster.base.ids import BucketId
 from cluster.engine.index.check import SqlChecks
-from cluster.engine.index.totals import total_suffix, unpack_total
+from cluster.engine.index.totals import TOTAL_COLUMNS, total_suffix, unpack_total
 from cluster.register.counts import NO_COUNTS, Counts, add_counts
 from ext.postgres.connections import PgSession, SessionPool, fetch_rows, translating_errors
 from ext.postgres.dialect import translate_query
 
-_TOTALS = f"SELECT bucket, {', '.join(Counts.__struct_fields__)} FROM usage WHERE bucket IN"
+_TOTALS = f"SELECT bucket, {', '.join(TOTAL_COLUMNS)} FROM usage WHERE bucket IN"
 
 
 class _Rows(list[Any]):

@@ -21,7 +21,7 @@ from cluster.engine.index.rows import MOVING
 from cluster.register.counts import Counts
 from cluster.register.holdings import TAG_SHIFT
 
-_TOTALS = tuple(name for name in Counts.__struct_fields__ if name != "kept_bytes")
+TOTAL_COLUMNS = tuple(name for name in Counts.__struct_fields__ if name != "kept_bytes")
 # `concat` stands for the way in which a dialect appends a number's digits to bytes.
 _KEY = f"CASE WHEN {{0}}.flags >> {TAG_SHIFT} = 0 THEN substr({{0}}.row, 1, 16) ELSE {{concat}} END"
 SQLITE_CONCAT = "CAST({bucket} || ({tag}) AS BLOB)"
@@ -35,8 +35,8 @@ _OF_A_ROW = (
     "({0}.bytes + {0}.surplus)",
     "{0}.tiered",
 )
-_INCREMENTS = ", ".join(f"{total} = usage.{total} + excluded.{total}" for total in _TOTALS)
-_DECREMENTS = ", ".join(map("{0} = {0} - {1}".format, _TOTALS, _OF_A_ROW, strict=False))
+_INCREMENTS = ", ".join(f"{total} = usage.{total} + excluded.{total}" for total in TOTAL_COLUMNS)
+_DECREMENTS = ", ".join(map("{0} = {0} - {1}".format, TOTAL_COLUMNS, _OF_A_ROW, strict=False))
 
 
 def total_statements(concat: str) -> tuple[str, str]:
@@ -74,13 +74,14 @@ INSERT INTO ctl VALUES ('{name}', CAST(max({step}, 0) AS BLOB))
 ON CONFLICT(name) DO UPDATE SET value = CAST(max(CAST(value AS INTEGER) + {step}, 0) AS BLOB);
 END"""
 # One step returns all totals, because a thread has to compete for the GIL after each step.
+_SUMS = ", ".join(f"ifnull(sum({total}), 0)" for total in TOTAL_COLUMNS)
 _READ = f"""
 SELECT json_group_array(json(counts) ORDER BY number) FROM (
-    SELECT buckets.key AS number, json_array({", ".join(f"ifnull(sum({total}), 0)" for total in _TOTALS)}) AS counts
+    SELECT buckets.key AS number, json_array({_SUMS}) AS counts
     FROM json_each(?) AS buckets CROSS JOIN json_each(?) AS tags
     LEFT JOIN usage ON bucket = unhex(buckets.value || tags.value) GROUP BY buckets.key)"""
 COMPARE_TOTALS = f"""
-SELECT (SELECT {", ".join(f"sum({total})" for total in _TOTALS)} FROM usage)
+SELECT (SELECT {", ".join(f"sum({total})" for total in TOTAL_COLUMNS)} FROM usage)
     IS (SELECT {", ".join(f"sum({term})" for term in _OF_A_ROW).format("head")} FROM head WHERE numbers OR tiered)"""
 _decoder = msgspec.json.Decoder(list[Counts])
 
