@@ -26,7 +26,7 @@ from cluster.base.errors import ConfigError
 if TYPE_CHECKING:
     from cli.declared.steps import PlanStep
 
-_COLOURS = {"+": "green", "-": "red"}
+_COLOURS = {"+": "green", "-": "red", "!": "yellow"}
 _EXPORT_HEADER = """\
 # This is not a full backup of the configuration. It omits ACLs, admin tokens, the material of encryption keys, and
 # the settings of nodes.
@@ -73,7 +73,7 @@ def apply_command(
     else:
         _print_steps(steps)
     if not is_dry_run:
-        if any(step.verb == "delete" for step in steps):
+        if any(step.needs_consent for step in steps):
             confirm(yes=yes)
         for done, step in enumerate(steps):
             advice = f". Changes made: {done} of {len(steps)}. Correct the cause, and run the command again."

@@ -47,6 +47,7 @@ class Verdict(enum.Enum):
     DUE = enum.auto()  # the file has changed, so the node takes it
     OVERRIDDEN = enum.auto()  # the store has changed, and the file has not
     CONFLICTING = enum.auto()  # the file has changed, but the step may bring back what was revoked
+    DESTRUCTIVE = enum.auto()  # the file has changed, but the step may remove data
 
 
 @attrs.frozen
@@ -77,6 +78,8 @@ class FileValues:
             verdict = self._judge_step(ledger, step)
             if verdict is Verdict.DUE and step.subject in absent:
                 verdict = Verdict.CONFLICTING
+            if verdict is Verdict.DUE and step.is_destructive:
+                verdict = Verdict.DESTRUCTIVE
             if verdict is not Verdict.DUE and step.verb == "create":
                 absent.add(step.subject)
             verdicts.append(verdict)

@@ -141,6 +141,17 @@ class DeclaredEncryption(_Declared, frozen=True):
     blocked: tuple[str, ...] = ()
 
 
+class DeclaredSchedule(_Declared, frozen=True):
+    """For how many hours, days and weeks the first snapshot is kept."""
+
+    hourly: Annotated[int, msgspec.Meta(ge=0)] = 0
+    daily: Annotated[int, msgspec.Meta(ge=0)] = 0
+    weekly: Annotated[int, msgspec.Meta(ge=0)] = 0
+
+
+ScheduleOrOff = DeclaredSchedule | Literal["off"]
+
+
 class DeclaredBucket(_Declared, frozen=True):
     """A bucket. Versioning and Object Lock cannot be removed, so they cannot be null."""
 
@@ -160,6 +171,7 @@ class DeclaredBucket(_Declared, frozen=True):
     public_access_block: dict[str, bool] | UnsetType | None = UNSET
     policy: JsonObject | UnsetType | None = UNSET
     access_log: JsonObject | UnsetType | None = UNSET
+    snapshot_schedule: ScheduleOrOff | UnsetType | None = UNSET  # null: that of all buckets
 
 
 class Declaration(_Declared, frozen=True):
@@ -178,4 +190,5 @@ class Declaration(_Declared, frozen=True):
     tiers: dict[str, TierLocation] | UnsetType = UNSET
     targets: dict[str, DeclaredTarget] | UnsetType = UNSET
     buckets: dict[str, DeclaredBucket | None] | UnsetType = UNSET
+    snapshot_schedule: ScheduleOrOff | UnsetType | None = UNSET
     scrub_window: str | UnsetType | None = UNSET

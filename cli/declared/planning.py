@@ -18,6 +18,7 @@ from cli.declared.buckets import plan_buckets
 from cli.declared.ldap import plan_ldap, read_ldap
 from cli.declared.model import Declaration, DeclaredLdap
 from cli.declared.scrub import plan_scrub_window, read_scrub_window
+from cli.declared.snapshots import plan_schedules, with_schedules
 from cli.declared.steps import DeclarationPlan, PlanStep, given
 from cluster.admin.api.base import AdminError, AdminRequest
 from cluster.admin.api.groups import ListGroups
@@ -67,6 +68,7 @@ def fill_plan(plan: DeclarationPlan, declaration: Declaration) -> None:
     for section, planner in _PLANNERS.items():
         if (declared := getattr(declaration, section)) is not UNSET:
             planner(plan, declared)
+    plan_schedules(plan, declaration)
     _check_references(plan, declaration)
 
 
@@ -100,7 +102,7 @@ def export_declaration(state: Path | None) -> Declaration:
     accounts = current.read_accounts(state)
     if not accounts[DEFAULT_ACCOUNT].quota:
         del accounts[DEFAULT_ACCOUNT]
-    return Declaration(
+    exported = Declaration(
         encryption_keys=current.read_encryption_keys(state),
         policies=current.read_policies(state),
         policy_details=current.read_policy_details(state) or UNSET,
@@ -116,6 +118,7 @@ def export_declaration(state: Path | None) -> Declaration:
         buckets=_without_defaults(buckets),
         scrub_window=_if_served(read_scrub_window, state),
     )
+    return with_schedules(state, exported)
 
 
 def _export_ldap(state: Path | None) -> DeclaredLdap | UnsetType:

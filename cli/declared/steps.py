@@ -47,6 +47,7 @@ class PlanStep:
         run: Makes the change. It raises AdminError, S3Refusal or OSError.
         fields: The declared values of the subject that it sets.
         member: The only name that it adds, changes or removes, if the field is a set.
+        is_destructive: Whether it may remove data, although it is no deletion.
     """
 
     verb: Verb
@@ -55,6 +56,12 @@ class PlanStep:
     run: Callable[[], object] = attrs.field(repr=False)
     fields: tuple[str, ...] = (EXISTENCE,)
     member: str = ""
+    is_destructive: bool = False
+
+    @property
+    def needs_consent(self) -> bool:
+        """Whether an operator must confirm the step."""
+        return self.verb == "delete" or self.is_destructive
 
 
 @attrs.define
@@ -119,9 +126,11 @@ class DeclarationPlan:
         *details: str,
         fields: Sequence[str] = (EXISTENCE,),
         member: str = "",
+        is_destructive: bool = False,
     ) -> None:
         """Adds a step that is an admin operation. For the arguments, see PlanStep."""
-        step = PlanStep(verb, subject, details, self._prepare(request), tuple(fields), member)
+        run = self._prepare(request)
+        step = PlanStep(verb, subject, details, run, tuple(fields), member, is_destructive)
         if verb == "delete":
             self.deletions.append(step)
         else:

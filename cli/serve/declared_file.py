@@ -57,10 +57,11 @@ class DeclaredFile:
         return self._steps[Verdict.DUE]
 
     def conclude(self, done: int) -> None:
-        """Records that the first `done` of the planned steps were taken. Raises ConfigError if any others conflict."""
+        """Records that the first `done` of the planned steps were taken. Raises ConfigError if others are refused."""
         undone = self._steps[Verdict.DUE][done:]
         conflicting = self._steps[Verdict.CONFLICTING]
-        trio.from_thread.run(self._record, [*undone, *conflicting])
+        destructive = self._steps[Verdict.DESTRUCTIVE]
+        trio.from_thread.run(self._record, [*undone, *conflicting, *destructive])
         if undone:
             return
         if overridden := self._steps[Verdict.OVERRIDDEN]:
@@ -70,6 +71,11 @@ class DeclaredFile:
             raise ConfigError(
                 f"{_name_steps(conflicting)}: this could bring back what has been removed or replaced. If the file "
                 "or its secrets are outdated, update them. Otherwise, run `storectl apply` with the file"
+            )
+        if destructive:
+            raise ConfigError(
+                f"{_name_steps(destructive)}: this could remove snapshots for good. If you mean that, run "
+                "`storectl apply` with the file"
             )
 
     async def _open_ledger(self) -> tuple[Ledger, bytes]:

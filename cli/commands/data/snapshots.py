@@ -11,6 +11,7 @@ from cli.exits import fail
 from cli.output.console import paragraph, print_warning, show
 from cli.output.snapshots import describe_schedule, print_created, print_snapshots
 from cli.output.text import format_time, plural
+from cli.snapshot_schedules import find_own_schedule, may_remove_snapshots
 from cluster.admin.api import snapshots as api
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import ListAllBuckets
@@ -132,11 +133,9 @@ def snapshot_schedule(
             "give --hourly, --daily and --weekly as needed, or --off, or for one bucket --inherit"
         )
     listing = call_node(state, api.ListSnapshots(bucket or ""))
-    own = listing.buckets[0].schedule if bucket else None
-    old = listing.schedule if own is None else own
+    old = find_own_schedule(listing, bucket or "") or listing.schedule
     new = listing.schedule if inherit else wanted
-    affected = [listed for listed in listing.buckets if bucket or listed.schedule is None]
-    if not yes and _keeps_fewer(old, new, affected):
+    if not yes and may_remove_snapshots(listing, bucket or "", new):
         print_warning(
             f"The schedule so far: {describe_schedule(old)}. The scheduled snapshots that the new one does not keep "
             "are removed for good."
@@ -145,13 +144,3 @@ def snapshot_schedule(
     call_node(state, api.SetSnapshotSchedule(bucket or "", None if inherit else wanted))
     scope = f"bucket {bucket}" if bucket else "all buckets without their own"
     paragraph(f"schedule of {scope}: {describe_schedule(new)}")
-
-
-def _keeps_fewer(
-    old: api.SnapshotSchedule, new: api.SnapshotSchedule, buckets: list[api.BucketSnapshots]
-) -> bool:
-    if new == api.SnapshotSchedule():
-        return False  # no snapshot is removed without a schedule
-    if old == api.SnapshotSchedule():  # an earlier one may have left any number of snapshots
-        return any(taken.kind == "scheduled" for bucket in buckets for taken in bucket.snapshots)
-    return new.hourly < old.hourly or new.daily < old.daily or new.weekly < old.weekly

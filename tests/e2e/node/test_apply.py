@@ -12,12 +12,16 @@ from pathlib import Path
 import pytest
 import yaml
 
+from cli import exits
 from tests.support.checkout import ROOT
 from tests.support.e2e.client import Client
+from tests.support.e2e.commands import json_output
+from tests.support.e2e.forking import run_forked
 from tests.support.e2e.node import NO_RESERVE, NodeProcess, running_node
 from tests.support.identity.clients import trusting
 from tests.support.metrics.scraping import Scraper
 from tests.support.tier.processes import other_store
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 GUIDE = (ROOT / "docs/how-to/declare-buckets-and-users.md").read_text()
@@ -353,3 +357,62 @@ def test_a_node_applies_its_file_before_it_serves_and_survives_a_bad_one(tmp_pat
         assert status_of(node, node.access_key, node.secret_key, "HEAD", "/later") == 200
     finally:
         node.kill()
+
+
+def test_schedules_are_applied_and_exported_and_a_shorter_one_needs_consent(node):
+    def change_all(schedule, *options, status=0):
+        return apply(node, {"snapshot_schedule": schedule}, *options, status=status)
+
+    apply(node, {"buckets": {"follows": None}})
+    without_schedules = export(node)
+    assert "snapshot_schedule" not in json.dumps(without_schedules)
+    declared = """
+        snapshot_schedule: {hourly: 2, daily: 3}
+        buckets: {never: {snapshot_schedule: off}, own: {snapshot_schedule: {weekly: 4}}}"""
+    assert apply(node, declared)[-2:] == ["change bucket own", "change schedule for all buckets"]
+    exported = export(node)
+    assert exported["snapshot_schedule"] == {"hourly": 2, "daily": 3}
+    assert exported["buckets"] == {
+        "follows": {},
+        "never": {"snapshot_schedule": "off"},
+        "own": {"snapshot_schedule": {"weekly": 4}},
+    }
+    assert apply(node, node.storectl("export").stdout) == []
+
+    assert "`off`" in change_all({}, status=exits.CONFIG)
+    assert "at most 500" in change_all({"daily": 501}, status=exits.CONFIG)
+    assert "--yes" in change_all({"hourly": 9}, status=exits.USAGE)
+    inheriting = {"buckets": {"own": {"snapshot_schedule": None}}}
+    assert "--yes" in apply(node, inheriting, status=exits.USAGE)
+    assert export(node) == exported
+
+    # Snapshots outlast their schedule, so the next one may remove them.
+    block_until(lambda: json_output(node, "snapshot", "list", "follows")["buckets"][0]["snapshots"])
+    change_all("off")
+    assert "--yes" in change_all({"hourly": 1}, status=exits.USAGE)
+    change_all({"hourly": 1}, "--yes")
+    assert export(node)["snapshot_schedule"] == {"hourly": 1}
+
+
+@pytest.mark.long
+def test_a_caller_who_may_not_list_snapshots_exports_and_applies_the_rest(tmp_path):
+    with running_node(tmp_path, drives=1, arguments=("--admin-listen=127.0.0.1:0",)) as node:
+        statements = [
+            {"Effect": "Allow", "Action": ["admin:*", "s3:*"], "Resource": "*"},
+            {"Effect": "Deny", "Action": "admin:ListSnapshots", "Resource": "*"},
+        ]
+        (tmp_path / "secret").write_text("hush-the-secret")
+        user = {"policies": ["most"], "keys": {"ann-key": {"secret": SECRET}}}
+        declared = {"policies": {"most": {"Statement": statements}}, "users": {"ann": user}}
+        apply(node, declared | {"buckets": {"data": {"snapshot_schedule": {"daily": 1}}}})
+        environment = os.environ | {
+            "STORECTL_ENDPOINT": node.admin_url,
+            "STORECTL_ACCESS_KEY": "ann-key",
+            "STORECTL_SECRET_KEY": "hush-the-secret",
+        }
+        exported = run_forked(("export",), environment)
+        assert exported.returncode == exits.OK, exported.stderr
+        assert yaml.safe_load(exported.stdout)["buckets"] == {"data": {}}
+        (tmp_path / "exported.yaml").write_text(exported.stdout)
+        applied = run_forked(("apply", f"{tmp_path}/exported.yaml"), environment)
+        assert applied.stdout == "nothing to change\n", applied.stderr

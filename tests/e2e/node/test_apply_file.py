@@ -150,3 +150,22 @@ def test_the_attempts_at_a_failing_file_do_not_repeat_what_has_succeeded(store):
     store.send(iam.RotateAccessKey("of-eve", "another secret"))
     store.reload(failing | {"accounts": {"tenant": None}})
     assert store.has_secret("of-eve", "another secret")
+
+
+@pytest.mark.long
+def test_a_node_lengthens_a_schedule_but_leaves_a_shorter_one_to_the_operator(store):
+    for days in 5, 9:
+        store.reload({"snapshot_schedule": {"daily": days}})
+        assert store.export()["snapshot_schedule"] == {"daily": days}
+    shorter = {"snapshot_schedule": {"daily": 2}, "buckets": {"new": None}}
+    store.reload(shorter, "DeclarationRefused")
+    assert "could remove snapshots" in store.node.log.read_text()
+    exported = store.export()
+    assert exported["snapshot_schedule"] == {"daily": 9}
+    assert "new" in exported["buckets"]
+
+    assert store.node.storectl("apply", str(store.file), "--yes").returncode == 0
+    store.reload(shorter)
+    assert store.node.storectl("snapshot", "schedule", "--all", "--daily=7").returncode == 0
+    store.reload(shorter, "DeclarationOverridden")
+    assert store.export()["snapshot_schedule"] == {"daily": 7}
