@@ -46,6 +46,9 @@ if TYPE_CHECKING:
 @click.option("--bucket", "buckets", multiple=True, help="Only this bucket. May be repeated.")
 @click.option("--prefix", default="", help="Only keys with this prefix.")
 @click.option(
+    "--snapshot", metavar="NAME", help="The objects as this snapshot of the one --bucket has them."
+)
+@click.option(
     "--backup",
     type=click.Path(path_type=Path),
     help="A file from `cluster backup`, to decrypt encrypted objects. --state works too.",
@@ -67,6 +70,7 @@ def salvage_command(
     target: Path,
     buckets: tuple[str, ...],
     prefix: str,
+    snapshot: str | None,
     backup: Path | None,
     tier_copies: tuple[Path, ...],
     passphrase_file: Path | None,
@@ -86,6 +90,8 @@ def salvage_command(
     from cli.salvage.run import Selection, salvage  # noqa: PLC0415 - slow to load
     from cli.serve.runtime import raise_open_file_limit  # noqa: PLC0415 - slow to load
 
+    if snapshot is not None and len(buckets) != 1:
+        raise click.UsageError("--snapshot needs exactly one --bucket")
     refuse_remote("it reads the drives of a stopped store")
     require_linux()
     os.umask(0o077)  # the objects are written decrypted
@@ -94,7 +100,7 @@ def salvage_command(
         summary = salvage(
             _find_directories(drives),
             target,
-            Selection(buckets=frozenset(buckets), prefix=os.fsencode(prefix)),
+            Selection(buckets=frozenset(buckets), prefix=os.fsencode(prefix), snapshot=snapshot),
             read_backup(backup, passphrase_file) if backup is not None else None,
             StateDirectory(state) if state is not None else None,
             tier_copies,

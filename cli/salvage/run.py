@@ -52,11 +52,15 @@ class Selection:
 
     buckets: frozenset[str] = frozenset()  # empty: all
     prefix: bytes = b""
+    snapshot: str | None = None  # of the only bucket, whose present objects are then left out
 
     def includes(self, stored: OfflineObject | UnlistedData) -> bool:
         """Returns whether the object is selected."""
-        in_bucket = not self.buckets or stored.bucket in self.buckets
-        return in_bucket and stored.key.startswith(self.prefix)
+        return self.includes_bucket(stored.bucket) and stored.key.startswith(self.prefix)
+
+    def includes_bucket(self, name: str) -> bool:
+        """Returns whether objects of the bucket may be selected."""
+        return not self.buckets or name in self.buckets
 
 
 def salvage(
@@ -82,6 +86,7 @@ def salvage(
         if unknown := sorted(name for name in selection.buckets if store.lacks_bucket(name)):
             raise ConfigError(f"these drives hold no bucket named {', '.join(unknown)}")
         summary = Summary(cluster=offline.cluster.hex())
+        objects = _find_objects(store, selection, summary.warnings)
         master_keys, authority_keys = _given_keys(offline.cluster, backup, state, summary.warnings)
         evidence = read_key_evidence(store.layout, offline.drives)
         if master_keys and (mismatch := evidence.describe_mismatch(master_keys)):
@@ -89,7 +94,7 @@ def salvage(
             summary.warnings.append(f"{source} {mismatch}, so its key decrypts no object")
         secrets = find_data_secrets(store, offline, master_keys, authority_keys)
         with open_output(target, drives) as output:
-            for stored in _directories_first(filter(selection.includes, store.objects())):
+            for stored in _directories_first(filter(selection.includes, objects)):
                 _salvage_object(stored, secrets, output, summary)
             for data in filter(selection.includes, store.unlisted()):
                 _salvage_unlisted(data, output, summary)
@@ -101,6 +106,28 @@ def salvage(
         summary.gaps = store.describe_gaps()
         summary.warnings += store.describe_damage()
         return summary
+
+
+def _find_objects(
+    store: OfflineStore, selection: Selection, warnings: list[str]
+) -> Iterator[OfflineObject]:
+    """Returns the objects of the selected snapshot, or else the present ones. Raises ConfigError."""
+    if selection.snapshot is None:
+        for bucket in filter(selection.includes_bucket, store.snapshots):
+            names = [snapshot.name for snapshot in store.snapshots[bucket]]
+            warnings.append(
+                f"the snapshots of bucket {bucket} were not written. It has {len(names):,}, and the latest is "
+                f"{names[-1]}. To get the objects of one, give --bucket and --snapshot"
+            )
+        return store.objects()
+    (bucket,) = selection.buckets
+    by_name = {snapshot.name: snapshot for snapshot in store.snapshots.get(bucket, ())}
+    if selection.snapshot not in by_name:
+        raise ConfigError(
+            f"these drives hold no snapshot {selection.snapshot!r} of bucket {bucket}. They hold: "
+            f"{', '.join(by_name) or 'none'}"
+        )
+    return store.objects_in(bucket, by_name[selection.snapshot])
 
 
 def _salvage_object(

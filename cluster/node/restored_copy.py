@@ -150,7 +150,8 @@ async def _settle_missing(
         without_data, cursor = await drive.examine_copy(find)
         lines = []
         for head, version, shards in without_data:
-            if (owner_row(head.row), version.version_ballot.pack()) in lost:
+            is_lost = (owner_row(head.row), version.version_ballot.pack()) in lost
+            if is_lost and not version.ended:  # a kept version stays as long as its snapshots
                 to_delete.append((head, version))
             else:
                 drive.queue_missing(shards)
@@ -174,6 +175,7 @@ def _format_line(
             "part": number_of_part(head.row) if is_part(head.row) else None,
             "modified": _format_time(version.mtime_ms),
             "etag": version.etag,
+            "only_in_snapshots": bool(version.ended),
         }
     )
 

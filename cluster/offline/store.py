@@ -13,12 +13,14 @@ from cluster.base.ids import BucketId, DataId, RowKey, data_id_hlc
 from cluster.layout.document import Layout
 from cluster.layout.partitions import KeySpace
 from cluster.objects.buckets.records import bucket_name, decode_bucket
+from cluster.objects.model import Snapshot
 from cluster.objects.tier_format import unpack_outlines
 from cluster.offline.copies import OfflineCopies
 from cluster.offline.drives import OfflineDrives
 from cluster.offline.registers import FoundRegister, OfflineRegisters
 from cluster.offline.shards import OfflineShards
 from cluster.offline.unlisted import find_unlisted
+from cluster.offline.versions import FoundVersion, list_held, list_in_snapshot, list_present
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import (
     AFTER_SYSTEM,
@@ -26,8 +28,6 @@ from cluster.register.keys import (
     is_object,
     object_key,
     owner_row,
-    spill_oldest,
-    spills_from,
 )
 from cluster.register.records import Part, PartOutline, SharedBody, Version, decode_parts
 from cluster.register.shared import is_shared
@@ -141,6 +141,7 @@ class OfflineStore:
         self._shards = OfflineShards(layout, offline)
         self._nameless_bodies = 0
         self._unreadable_buckets = False
+        self.snapshots: dict[str, Sequence[Snapshot]] = {}  # by the name of their bucket
         self._names = dict(self._read_bucket_names())
         self._name_of = functools.lru_cache(maxsize=1)(self._find_name)
 
@@ -154,32 +155,53 @@ class OfflineStore:
 
     def objects(self) -> Iterator[OfflineObject]:
         """Yields all versions of all keys, bucket by bucket in key order, with each key's current version first."""
+        for name, record in self._list_records():
+            for found in list_present(record, self._objects):
+                yield self._make_object(name, found, is_latest=found.version is record.state.head)
+
+    def objects_in(self, bucket: str, snapshot: Snapshot) -> Iterator[OfflineObject]:
+        """Yields all versions that a snapshot of a bucket shows, in key order."""
+        for name, record in self._list_records():
+            if name != bucket:
+                continue
+            list_shown = functools.partial(
+                list_in_snapshot, record, self._objects, snapshot.generation
+            )
+            newest = max((found.version.order for found in list_shown()), default=None)
+            for found in list_shown():
+                yield self._make_object(name, found, is_latest=found.version.order == newest)
+
+    def _list_records(self) -> Iterator[tuple[str, FoundRegister]]:
+        """Yields the record of each key with the name of its bucket, unless that is deleted."""
         for record in self._objects.scan(AFTER_SYSTEM, None):
             if not is_object(record.row) or is_shared(record.row):
                 continue
-            name = self._name_of(bucket_of(record.row))
-            if not name:  # the bucket is deleted
-                continue
-            for register, version in _list_versions(record, self._objects):
-                yield OfflineObject(
-                    bucket=name,
-                    key=object_key(record.row),
-                    version=version,
-                    register=register,
-                    is_latest=version is record.state.head,
-                    shards=self._shards,
-                    find_shared=self._find_shared,
-                    copies=self._copies,
-                )
+            if name := self._name_of(bucket_of(record.row)):
+                yield name, record
+
+    def _make_object(self, bucket: str, found: FoundVersion, *, is_latest: bool) -> OfflineObject:
+        return OfflineObject(
+            bucket=bucket,
+            key=object_key(owner_row(found.register.row)),
+            version=found.version,
+            register=found.register,
+            is_latest=is_latest,
+            shards=self._shards,
+            find_shared=self._find_shared,
+            copies=self._copies,
+        )
+
+    def _list_known_data(self) -> Iterator[DataId]:
+        """Yields the ids of the data of all versions, also of those that only snapshots show."""
+        for name, record in self._list_records():
+            for found in list_held(record, self._objects):
+                yield from self._make_object(name, found, is_latest=False).list_data_ids()
 
     def unlisted(self) -> Iterator[UnlistedData]:
-        """Yields the data in shard files that a finished call of `objects` may have missed. Raises OSError."""
+        """Yields the data in shard files whose record may be lost. Raises OSError."""
         if self._objects.has_read_quorum:
             return
-        listed = (
-            data_id for listed_object in self.objects() for data_id in listed_object.list_data_ids()
-        )
-        for body in find_unlisted(self._offline, listed):
+        for body in find_unlisted(self._offline, self._list_known_data()):
             if body is None:
                 self._nameless_bodies += 1
                 continue
@@ -208,9 +230,9 @@ class OfflineStore:
         if record is None:
             return False
         part_lists = [
-            version.body for version in record.state.versions if version.body and version.body.count
+            version.body for version in record.state.held if version.body and version.body.count
         ]
-        is_known = record.state.spilled is None and all(map(record.read_body, part_lists))
+        is_known = not record.state.has_other_registers and all(map(record.read_body, part_lists))
         return is_known and record.ballot.hlc >= data_id_hlc(data_id)
 
     def _find_shared(self, body: SharedBody) -> Part:
@@ -255,7 +277,7 @@ class OfflineStore:
         return self._system.has_read_quorum and not self._unreadable_buckets
 
     def _read_bucket_names(self) -> Iterator[tuple[BucketId, str]]:
-        """Yields the id and the name of each bucket, and notes whether the record of any is unreadable."""
+        """Yields the id and the name of each bucket, and notes its snapshots, or that its record is unreadable."""
         for register in self._system.scan(FIRST_ROW, AFTER_SYSTEM):
             name = bucket_name(register.row)
             if not name or register.state.live is None:
@@ -264,7 +286,10 @@ class OfflineStore:
             if document is None:
                 self._unreadable_buckets = True
             else:
-                yield decode_bucket(document).bucket_id, name
+                record = decode_bucket(document)
+                if record.snapshots is not None and record.snapshots.taken:
+                    self.snapshots[name] = record.snapshots.taken
+                yield record.bucket_id, name
 
     def _find_name(self, bucket: BucketId) -> str:
         """Returns the name of a bucket, or "" if it is deleted. One whose record may be lost is named after its id."""
@@ -304,27 +329,3 @@ def _find_layout(offline: OfflineDrives) -> Layout | None:
         return layout
     system = OfflineRegisters(None, KeySpace.SYSTEM, offline.drives)
     return read_copy(system.read_document(LAYOUT_DOCUMENT) or b"")
-
-
-def _list_versions(
-    record: FoundRegister, registers: OfflineRegisters
-) -> Iterator[tuple[FoundRegister, Version]]:
-    """Yields each version of a key, with the register that holds it.
-
-    The newest versions are in the key's record, and older ones may have moved to spill registers. The rules are those
-    of cluster.objects.spill.listing.
-    """
-    for version in record.state.versions:
-        yield record, version
-    spilled = record.state.spilled
-    if spilled is None:
-        return
-    in_record = {version.order for version in record.state.versions}
-    start, stop = spills_from(record.row, spilled.below)
-    for spill in registers.scan(start, stop):
-        # The record itself has the versions of a spill register that is being filled or emptied.
-        if spill_oldest(spill.row) >= spilled.below:
-            continue
-        for version in spill.state.versions:
-            if version.order not in in_record:
-                yield spill, version

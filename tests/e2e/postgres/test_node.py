@@ -15,6 +15,7 @@ from cluster.layout.encoding import decode_layout, encode_layout
 from cluster.state.durable_files import write_private
 from tests.support.e2e.client import ask, connect_to
 from tests.support.e2e.cluster import ClusterOfProcesses, is_ready
+from tests.support.e2e.kept_data import keep_data
 from tests.support.e2e.node import NodeProcess
 from tests.support.e2e.runbook import Runbook, read_entries
 from tests.support.postgres.server import PASSWORD, new_schema, shared_postgres
@@ -250,3 +251,15 @@ def test_an_old_store_is_refused_before_its_schema_is_written(server, make_node,
     assert node.wait_stopped() == CONFIG_STATUS
     assert way in " ".join(node.log.read_text().split())
     assert read_tables() == before
+
+
+@pytest.mark.long
+def test_snapshots_keep_their_data_and_give_their_space_back(server, make_node):
+    node = make_node("node", server.url(new_schema()))
+    node.is_backed_up = True
+    node.start()
+    kept = keep_data(node)
+    node.kill()
+    node.start()
+    kept.check(node)
+    kept.remove(node)

@@ -48,7 +48,7 @@ class CopiedShards:
         for _, head in heads:
             if head is None:
                 continue
-            for version in decode_state(head.state).versions:
+            for version in decode_state(head.state).held:
                 parts = self.list_parts(head, version)
                 if any(map(self.lacks, parts)):
                     lacking.append((head, version, list(self.list_lacking(parts))))

@@ -173,6 +173,14 @@ class VersionFallback:
             for held in decode_state(register.state).versions
         )
 
+    def _is_kept_in_spill(self, row: RowKey, version: Version) -> bool:
+        """Returns whether a spill register of a key keeps a deleted version for a snapshot."""
+        return any(
+            kept.version_ballot == version.version_ballot
+            for spill in self._read_spills(row)
+            for kept in decode_state(spill.state).kept
+        )
+
     def _read_spills(self, row: RowKey) -> Iterator[HeadRow]:
         """Yields the intact spill registers of a key, which hold the versions that its own record has no room for."""
         start, stop = spills_from(row)
@@ -190,7 +198,7 @@ class VersionFallback:
         """
         state = decode_state(head.state)
         version = former.version
-        if state.overflow is not None:
+        if state.overflow is not None or self._is_kept_in_spill(head.row, version):
             return False  # another register may keep the version, and two must not own its data
         kept = tuple(held for held in state.kept if held.version_ballot != version.version_ballot)
         state = replace(state, kept=kept)
