@@ -5,7 +5,7 @@ import pytest
 from cli.declared.ledger import FileValues, Ledger, Verdict
 from cli.declared.steps import DeclaredValue, PlanStep
 
-DUE, OVERRIDDEN, CONFLICTING = Verdict
+DUE, OVERRIDDEN, CONFLICTING = Verdict.DUE, Verdict.OVERRIDDEN, Verdict.CONFLICTING
 
 
 def file_of(node, key=b"key", **values):
