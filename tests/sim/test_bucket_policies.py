@@ -40,7 +40,7 @@ def with_cached_bucket(work):
 
 
 MUTANTS = {
-    "no fence": (catalog.Buckets._change_record, "await self._fence(name, marked)", "pass"),
+    "no fence": (catalog.Buckets._change_record, "await self._fence(bucket, marked.epoch)", "pass"),
     "a denial is not verified": (
         cached_buckets.run_on_cached_bucket,
         "if access.has_read_key or replayable.is_spent:",

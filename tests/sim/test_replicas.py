@@ -30,7 +30,7 @@ MUTANTS = {
     "deletions-are-forgotten": (order.was_deleted, "insertion.order in base.deleted", "False", "come back"),
     "spilled-deletions-are-forgotten": (registers.change_version, "version.is_replica", "False", "come back"),
     "no-aliases": (registers._move_out, "ref, filled.versions", "ref, ()", ""),
-    "ranges-overlap": (spill.must_join, "late.order < spill.versions[0].order or ", "", ""),
+    "ranges-overlap": (spill.must_join, "late.order <= highest or ", "", ""),
     "copies-are-listed": (listing._merge, "version.order: version", "id(version): version", "listed twice"),
     "foreign-ids-move-the-clock": (
         imported.commit_imported, "    def revise_proposal",

@@ -170,7 +170,11 @@ class ChunkRead:
             plain = await self._search()
         self._report_missing()
         if plain is None and len(self._piece.run) > 1:
-            return await self._run_in_halves()
+            try:
+                return await self._run_in_halves()
+            except UnavailableError:
+                if self._digests is not None:  # otherwise no copy of them is right either
+                    raise
         if plain is None:
             raise self._report_mismatch()
         assert self._digests is not None
@@ -188,7 +192,7 @@ class ChunkRead:
         owner = self._headers[0].owner
         plain: Plain = []
         lost = {*self._lost, *self._failures}
-        self._blocks.clear()
+        self._blocks = dict.fromkeys(self._blocks, ())  # their memory is no longer needed
         for half in (run[: len(run) // 2], run[len(run) // 2 :]):
             read = ChunkRead(self._context, owner, replace(self._piece, run=half), lost)
             stripes, self._digests = await read.run(self._digests)
