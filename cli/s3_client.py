@@ -28,6 +28,7 @@ class S3Answer(NamedTuple):
     status: int
     headers: Mapping[str, str]
     body: bytes
+    refusal: str = ""  # the message, if it is a refusal that the caller has accepted
 
     def xml(self) -> ET.Element:
         """Parses the body, and removes the namespace from its tags. Raises OSError if it is malformed."""
@@ -54,7 +55,7 @@ def call_s3(
 ) -> S3Answer:
     """Like `send_s3`, but ends the command if the node refuses the request or does not answer.
 
-    A refusal with the S3 error code `accept` is returned instead, as an answer that has only its status.
+    A refusal with the S3 error code `accept` is returned instead, as an answer that has only its status and `refusal`.
     """
     try:
         return send_s3(
@@ -62,7 +63,7 @@ def call_s3(
         )
     except S3Refusal as error:
         if error.code == accept:
-            return S3Answer(error.status, {}, b"")
+            return S3Answer(error.status, {}, b"", str(error))
         subject = f"{bucket}: " if bucket else ""
         fail(f"{subject}{error}", exit_status_of(error.status))
     except OSError as error:

@@ -6,7 +6,7 @@ import attrs
 
 from cluster.admin.api.base import AdminError
 from cluster.objects.model import Bucket, Rewind, Snapshot, Snapshots, Versioning
-from cluster.objects.snapshots.names import readable_name
+from cluster.objects.snapshot_names import readable_name
 from ext.rewind.targets import (
     Admit,
     FindDeleted,

@@ -17,7 +17,7 @@ from cluster.base.fair_budget import fixed_budget, holding
 from cluster.base.requesters import on_behalf_of
 from cluster.base.supervision import Background
 from cluster.objects.model import Bucket, Rewind, Snapshot, Snapshots
-from cluster.objects.snapshots.names import readable_name
+from cluster.objects.snapshot_names import readable_name
 from ext.admitted_listing import admit_listing
 from ext.rewind.dates import calibrate_dates
 from ext.rewind.deleted_versions import find_deleted_versions

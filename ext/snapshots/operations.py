@@ -8,7 +8,7 @@ from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.supervision import run_for_each
 from cluster.objects.buckets.catalog import BUCKETS_AT_ONCE
 from cluster.objects.model import Bucket, BucketSummary, Schedule, Snapshot, Snapshots
-from cluster.objects.snapshots.names import readable_name
+from cluster.objects.snapshot_names import readable_name
 from cluster.objects.snapshots.overview import overview_document
 from cluster.objects.snapshots.schedules import check_schedule
 from cluster.objects.snapshots.taking import name_by_time, remove_snapshots, require_snapshot_level

@@ -11,7 +11,7 @@ from msgspec.structs import astuple, replace
 from cluster.base.errors import BucketDeletedError, ExistsError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Versioning
-from cluster.objects.snapshots.names import parse_readable_name
+from cluster.objects.snapshot_names import parse_readable_name
 from s3.authorization.arguments import acl_arguments
 from s3.buckets.fixed_settings import find_fixed_settings
 from s3.buckets.ownership import (

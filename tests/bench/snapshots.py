@@ -21,7 +21,7 @@ from cluster.admin.api.snapshots import CreateSnapshot
 from cluster.base.supervision import run_for_each
 from cluster.erasure.profile import Profile
 from cluster.objects.model import Snapshot, Versioning
-from cluster.objects.snapshots.names import readable_name
+from cluster.objects.snapshot_names import readable_name
 from cluster.objects.snapshots.taking import free_space, remove_snapshots, take_snapshot
 from tests.bench.rewind import send_all
 from tests.support.e2e.node import running_node

@@ -23,7 +23,7 @@ from cluster.objects.model import (
     VersionPosition,
 )
 from cluster.objects.sharing.spaces import set_dedup
-from cluster.objects.snapshots.names import readable_name
+from cluster.objects.snapshot_names import readable_name
 from cluster.objects.snapshots.taking import free_space, remove_snapshots, take_snapshot
 from cluster.register.keys import holds_versions, is_alias
 from cluster.register.records import decode_state, named_parts

@@ -10,13 +10,13 @@ from cluster.base.errors import ClusterError
 from cluster.erasure.profile import Profile
 from cluster.metadata.register_client import RegisterClient
 from cluster.objects.model import Snapshot
-from cluster.objects.snapshots.names import readable_name
+from cluster.objects.snapshot_names import readable_name
 from cluster.objects.snapshots.taking import take_snapshot
 from cluster.register.acceptor import Acceptor
 from cluster.register.messages import Prepare, StaleBucket
 from cluster.register.proposer import Proposer
 from tests.sim.one_bucket import new_bucket, run
-from tests.sim.test_dropped_writes import NEW, OLD, Key
+from tests.sim.one_key import NEW, OLD, Key
 from tests.support.sim.content import put_request, tag_of
 from tests.support.sim.mutants import edited
 from tests.support.sim.scripted import Plan

@@ -1,12 +1,11 @@
 """`storectl bucket` and `storectl account`: manage buckets and accounts, and their quotas."""
 
-from contextlib import suppress
 from pathlib import Path
 
 import click
 
 from cli import exits
-from cli.client import call_node, send_request
+from cli.client import call_node
 from cli.commands.data.emptying import empty_bucket
 from cli.commands.data.rewind import bucket_rewind
 from cli.commands.data.usage import bucket_usage
@@ -17,9 +16,6 @@ from cli.output.console import paragraph, show
 from cli.output.text import format_size, plural
 from cli.s3_client import call_s3
 from cluster.admin.api import buckets as api
-from cluster.admin.api.base import AdminError
-from cluster.admin.api.snapshots import ListSnapshots
-from cluster.base.errors import HasSnapshotsError
 
 _ENABLE_VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
@@ -72,16 +68,16 @@ def bucket_create(
 @STATE
 def bucket_remove(*, name: str, force: bool, yes: bool, state: Path | None) -> None:
     """Remove an empty bucket, and its incomplete uploads."""
-    if force:
-        _refuse_snapshots(state, name)  # before its objects are deleted in vain
+    is_deleted = _delete_if_empty(state, name)
+    if force and not is_deleted:
         (usage,) = call_node(state, api.ListBucketUsage(name))
         if usage.versions and not yes:
             contents = f"{plural(usage.versions, 'object version')} ({format_size(usage.bytes)})"
             paragraph(f"This permanently deletes bucket {name} and its {contents}.")
             confirm(yes=False)
         empty_bucket(state, name, usage.versions + usage.delete_markers)
-    if call_s3(state, "DELETE", name, accept="BucketNotEmpty").status >= 300:
-        _refuse_snapshots(state, name)
+        is_deleted = _delete_if_empty(state, name)
+    if not is_deleted:
         fail(
             f"bucket {name} is not empty: delete its objects and versions, or use --force",
             exits.FAILED,
@@ -173,9 +169,9 @@ def account_quota(
     paragraph(f"account {name} has {'no quota' if unlimited else 'a quota'} now")
 
 
-def _refuse_snapshots(state: Path | None, name: str) -> None:
-    """Ends the command if a bucket has snapshots that keep it from being deleted, and the caller may know that."""
-    with suppress(AdminError):
-        (listed,) = send_request(state, ListSnapshots(name)).buckets
-        if lasting := sum(snapshot.kind != "temporary" for snapshot in listed.snapshots):
-            fail(str(HasSnapshotsError(name, lasting)), exits.FAILED)
+def _delete_if_empty(state: Path | None, name: str) -> bool:
+    """Returns False if the bucket has objects. Ends the command if anything else keeps it, such as its snapshots."""
+    answer = call_s3(state, "DELETE", name, accept="BucketNotEmpty")
+    if " has snapshots " in answer.refusal:
+        fail(answer.refusal, exits.FAILED)
+    return answer.status < 300

@@ -71,7 +71,7 @@ from cluster.objects.model import (
     Versioning,
 )
 from cluster.objects.record_cache import RecordCache
-from cluster.objects.snapshots.names import SUFFIX, parse_readable_name, readable_name
+from cluster.objects.snapshot_names import SUFFIX, parse_readable_name, readable_name
 from cluster.register.changes import Resubscribe
 from cluster.register.eras import first_epoch_of, generation_of, next_bucket_epoch
 from cluster.register.messages import Fence

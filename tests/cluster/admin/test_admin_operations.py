@@ -43,6 +43,7 @@ class Node:
     import_status = ""
     core = Untouchable()
     core.peers = NoPeers()
+    core.access_clock = SimpleNamespace(now_ms=lambda: 0)
     core.gateways = GatewayGroup(Untouchable(), Untouchable())
 
     def __init__(self, directory, store=None):

@@ -18,7 +18,7 @@ from cluster.healing.settings import HealingSettings
 from cluster.layout.partitions import KeySpace
 from cluster.objects.model import Snapshot
 from cluster.objects.read.shard_search import list_choices
-from cluster.objects.snapshots.names import readable_name
+from cluster.objects.snapshot_names import readable_name
 from cluster.objects.snapshots.taking import take_snapshot
 from tests.support.drives.directories import list_shards
 from tests.support.objects.faulty_drive import FaultyDrive

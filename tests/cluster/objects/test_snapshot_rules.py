@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from cluster.objects.model import BucketSummary, Rewind, Schedule, Snapshot, SnapshotKind
-from cluster.objects.snapshots.names import parse_readable_name, readable_name
+from cluster.objects.snapshot_names import parse_readable_name, readable_name
 from cluster.objects.snapshots.schedules import is_due, list_ended
 from cluster.register.snapshots import Keeping
 from s3.protocol.names import is_bucket_name

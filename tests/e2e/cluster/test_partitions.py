@@ -8,7 +8,7 @@ import pytest
 
 from tests.e2e.cluster.recorded_load import RecordedLoad
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.lan import NoNamespacesError, Wire, open_lan
+from tests.support.e2e.lan import Wire
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.interop
@@ -16,16 +16,6 @@ pytestmark = pytest.mark.interop
 REFUSED_SECONDS = 25.0
 SERVED_AGAIN_SECONDS = 120.0
 SEVERED = Wire(loss=1)
-
-
-@pytest.fixture
-def lan():
-    with contextlib.ExitStack() as made:
-        try:
-            network = made.enter_context(open_lan(3))
-        except NoNamespacesError as error:
-            pytest.skip(f"network namespaces cannot be made here: {error}")
-        yield network
 
 
 def check_refusal(cluster, node, method):

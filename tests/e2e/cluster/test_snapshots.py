@@ -13,7 +13,6 @@ from cli.client import send_request
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import ListBucketUsage
 from cluster.admin.api.snapshots import CreateSnapshot, ListSnapshots, RemoveSnapshot
-from tests.e2e.cluster.test_partitions import lan  # noqa: F401 - a fixture
 from tests.support.e2e.cluster import running_cluster
 from tests.support.e2e.commands import text_output
 from tests.support.e2e.lan import Wire
@@ -113,7 +112,7 @@ def disturb(cluster, network, counter, shown):
         node.wait_caught_up()
 
 
-def test_no_snapshot_has_a_gap_and_all_outlast_the_changes_of_the_store(lan, tmp_path):  # noqa: F811
+def test_no_snapshot_has_a_gap_and_all_outlast_the_changes_of_the_store(lan, tmp_path):
     with running_cluster(tmp_path, place_of=lan.place) as cluster:
         first, second, _ = cluster.nodes
         ask(first, "PUT", "/counted")
