@@ -4,6 +4,7 @@ They import cli.declared only when they run, because it loads the server's parse
 """
 # ruff: noqa: PLC0415
 
+import os
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -24,7 +25,7 @@ from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
 
 if TYPE_CHECKING:
-    from cli.declared.steps import PlanStep
+    from cli.declared.steps import DeclarationPlan, PlanStep
 
 _COLOURS = {"+": "green", "-": "red", "!": "yellow"}
 _EXPORT_HEADER = """\
@@ -60,13 +61,16 @@ def apply_command(
     """
     from cli.declared.files import read_declaration
     from cli.declared.model import Declaration
-    from cli.declared.planning import plan_declaration
+    from cli.declared.planning import fill_plan
+    from cli.declared.steps import DeclarationPlan
 
     with exit_on_refusal(state):
         declaration = read_declaration(file)
         if declaration == Declaration():
             fail(f"{file} declares nothing; `storectl export` writes an example", exits.USAGE)
-        steps = plan_declaration(state, declaration, file.parent, prunes=prunes)
+        plan = DeclarationPlan(state, file.parent, prunes, os.environ)
+        fill_plan(plan, declaration)
+    steps = plan.steps
     if as_json:
         fields = ("verb", "subject", "details")
         print_json([{name: getattr(step, name) for name in fields} for step in steps])
@@ -75,10 +79,7 @@ def apply_command(
     if not is_dry_run:
         if any(step.needs_consent for step in steps):
             confirm(yes=yes)
-        for done, step in enumerate(steps):
-            advice = f". Changes made: {done} of {len(steps)}. Correct the cause, and run the command again."
-            with exit_on_refusal(state, f"{step.subject}: ", advice):
-                step.run()
+        _carry_out(plan)
     if not as_json:
         outcome = "to make" if is_dry_run else "made"
         print_line(f"{plural(len(steps), 'change')} {outcome}" if steps else "nothing to change")
@@ -98,6 +99,29 @@ def export_command(state: Path | None) -> None:
     with exit_on_refusal(state):
         declaration = export_declaration(state)
     sys.stdout.write(_EXPORT_HEADER + format_yaml(declaration))
+
+
+def _carry_out(plan: DeclarationPlan) -> None:
+    """Takes the steps, and records those that have succeeded in the ledger of `apply.file`, if the store has one."""
+    from cli.declared.recording import must_record, record_applied
+
+    state = plan.state
+    steps = plan.steps
+    with exit_on_refusal(state):
+        has_ledger = must_record(state)
+    done = 0
+    try:
+        for step in steps:
+            advice = f". Changes made: {done} of {len(steps)}. Correct the cause, and run the command again."
+            with exit_on_refusal(state, f"{step.subject}: ", advice):
+                step.run()
+            done += 1
+    finally:
+        if has_ledger:
+            with exit_on_refusal(
+                state, "the changes are not recorded: ", ". Run the command again."
+            ):
+                record_applied(plan, done)
 
 
 def _print_steps(steps: Sequence[PlanStep]) -> None:

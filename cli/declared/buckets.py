@@ -10,6 +10,7 @@ from cli.declared import current
 from cli.declared.bucket_settings import BUCKET_SETTINGS
 from cli.declared.identities import policy_text
 from cli.declared.model import DeclaredBucket, JsonObject
+from cli.declared.revocations import is_narrowed
 from cli.declared.steps import DeclarationPlan, PlanStep, diff, given
 from cli.s3_client import send_s3
 from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
@@ -76,7 +77,14 @@ def _change_setting(plan: DeclarationPlan, bucket: str, field: str, old: Any, ne
     setting = BUCKET_SETTINGS[field]
     method, body = setting.removal if new is None else ("PUT", setting.format(new))
     write = partial(send_s3, plan.state, method, bucket, query={setting.query: ""}, body=body)
-    return PlanStep("change", f"bucket {bucket}", tuple(diff(field, old, new)), write, (field,))
+    return PlanStep(
+        "change",
+        f"bucket {bucket}",
+        tuple(diff(field, old, new)),
+        write,
+        (field,),
+        only_revokes=lambda: field == "policy" and is_narrowed(old, new),
+    )
 
 
 def _wanted_settings(name: str, bucket: DeclaredBucket) -> dict[str, Any]:

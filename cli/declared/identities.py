@@ -21,6 +21,7 @@ from cli.declared.model import (
     DeclaredUser,
     JsonObject,
 )
+from cli.declared.revocations import is_narrowed
 from cli.declared.steps import EXISTENCE, DeclarationPlan, diff, diff_if_changed, differing, given
 from cluster.admin.api import buckets, groups, iam, inline_policies as inline, providers, roles
 from cluster.admin.api.details import EntityDetails, UpdateDetails
@@ -66,7 +67,12 @@ def plan_policies(plan: DeclarationPlan, declared: Mapping[str, JsonObject]) -> 
         if policy != old:
             request = iam.SetPolicy(name, policy_text(subject, policy))
             plan.put(
-                subject, request, diff("document", old, policy), ["document"], exists=bool(old)
+                subject,
+                request,
+                diff("document", old, policy),
+                ["document"],
+                exists=bool(old),
+                only_revokes=partial(is_narrowed, old, policy),
             )
     for name in plan.pruned(existing, declared):
         plan.add("delete", f"policy {name}", iam.RemovePolicy(name))
@@ -112,12 +118,16 @@ def _plan_holder(
         if document != before.get(policy):
             request = inline.SetInlinePolicy(kind, name, policy, policy_text(subject, document))
             details = diff(f"inline policy {policy}", before.get(policy), document)
-            change_inline(request, *details, member=policy)
+            only_revokes = partial(is_narrowed, before.get(policy), document)
+            change_inline(request, *details, member=policy, only_revokes=only_revokes)
     attach, detach = (partial(request, name) for request in _ATTACH_AND_DETACH[kind])
     plan.set_names(subject, "policy", old.policies, new.policies, attach, detach)
     for policy in sorted(before.keys() - after.keys()):
         removal = inline.RemoveInlinePolicy(kind, name, policy)
-        change_inline(removal, f"- inline policy {policy}", member=policy)
+        only_revokes = partial(is_narrowed, before[policy], None)
+        change_inline(
+            removal, f"- inline policy {policy}", member=policy, only_revokes=only_revokes
+        )
     _plan_details(plan, kind, name, old.details, new.details)
 
 

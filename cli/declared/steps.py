@@ -14,6 +14,7 @@ from msgspec.structs import asdict
 from cli.client import send_request
 from cli.declared.files import resolve_secret
 from cli.declared.model import DeclaredQuota, SecretSource
+from cli.declared.revocations import only_allows
 from cli.declared.yaml_text import format_yaml
 from cli.output.text import parse_size
 from cluster.admin.api.base import AdminRequest
@@ -48,6 +49,7 @@ class PlanStep:
         fields: The declared values of the subject that it sets.
         member: The only name that it adds, changes or removes, if the field is a set.
         is_destructive: Whether it may remove data, although it is no deletion.
+        only_revokes: Returns whether it is known to take access away, and to grant none. It may ask the store.
     """
 
     verb: Verb
@@ -57,6 +59,7 @@ class PlanStep:
     fields: tuple[str, ...] = (EXISTENCE,)
     member: str = ""
     is_destructive: bool = False
+    only_revokes: Callable[[], bool] = attrs.field(default=lambda: False, repr=False)
 
     @property
     def needs_consent(self) -> bool:
@@ -127,10 +130,13 @@ class DeclarationPlan:
         fields: Sequence[str] = (EXISTENCE,),
         member: str = "",
         is_destructive: bool = False,
+        only_revokes: Callable[[], bool] = lambda: False,
     ) -> None:
         """Adds a step that is an admin operation. For the arguments, see PlanStep."""
         run = self._prepare(request)
-        step = PlanStep(verb, subject, details, run, tuple(fields), member, is_destructive)
+        step = PlanStep(
+            verb, subject, details, run, tuple(fields), member, is_destructive, only_revokes
+        )
         if verb == "delete":
             self.deletions.append(step)
         else:
@@ -144,10 +150,11 @@ class DeclarationPlan:
         fields: Sequence[str],
         *,
         exists: bool,
+        only_revokes: Callable[[], bool] = lambda: False,
     ) -> None:
         """Adds the step that creates an entry, or replaces it as a whole because these fields differ."""
         if exists:
-            self.add("change", subject, request, *details, fields=fields)
+            self.add("change", subject, request, *details, fields=fields, only_revokes=only_revokes)
         else:
             self.add("create", subject, request, *details, fields=[EXISTENCE, *fields])
 
@@ -212,7 +219,8 @@ class DeclarationPlan:
             change(attach(name), f"+ {noun} {name}", member=name)
             self.references.setdefault(noun, {})[name] = subject
         for name in sorted(before - after):
-            change(detach(name), f"- {noun} {name}", member=name)
+            only_revokes = partial(only_allows, self.state, noun, name)
+            change(detach(name), f"- {noun} {name}", member=name, only_revokes=only_revokes)
 
     def set_disabled(
         self,
@@ -226,7 +234,14 @@ class DeclarationPlan:
         if new is UNSET or new == bool(old):
             return
         if new:
-            self.add("change", subject, disable, "+ disabled", fields=["disabled"])
+            self.add(
+                "change",
+                subject,
+                disable,
+                "+ disabled",
+                fields=["disabled"],
+                only_revokes=lambda: True,
+            )
         else:
             self.add("change", subject, enable, "- disabled", fields=["disabled"])
 

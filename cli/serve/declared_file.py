@@ -9,17 +9,14 @@ import msgspec
 import trio
 
 from cli.declared.files import read_declaration
-from cli.declared.ledger import FileValues, Ledger, Verdict
+from cli.declared.ledger import FileValues, Verdict
 from cli.declared.planning import fill_plan
 from cli.declared.steps import DeclarationPlan, PlanStep
-from cluster.access.registries import LEDGER_KIND, EntryKind
+from cluster.access.ledger import LEDGER_ENTRY, LEDGERS, MAX_LEDGER_BYTES, Ledger
 from cluster.base.errors import ConfigError, ExistsError
 from cluster.node.coordinator import Coordinator
 
-_LEDGERS = EntryKind(LEDGER_KIND, Ledger)
-_ENTRY = "file"
 _KEY_BYTES = 16
-_MAX_LEDGER_BYTES = 1 << 20
 _MAX_NAMED = 10
 
 
@@ -36,7 +33,7 @@ class DeclaredFile:
     def __init__(self, file: Path, core: Coordinator) -> None:
         self._file = file
         self._core = core
-        self._registry = core.registries.of(_LEDGERS)
+        self._registry = core.registries.of(LEDGERS)
         self._values = FileValues((), core.me, b"")
         self._steps: dict[Verdict, list[PlanStep]] = {}
 
@@ -46,7 +43,7 @@ class DeclaredFile:
         fill_plan(plan, read_declaration(self._file))
         ledger, key = trio.from_thread.run(self._open_ledger)
         self._values = FileValues(plan.values, self._core.me, key)
-        if len(msgspec.msgpack.encode(self._values.record(ledger, ()))) > _MAX_LEDGER_BYTES:
+        if self._values.record(ledger, ()).size > MAX_LEDGER_BYTES:
             raise ConfigError(
                 "it has too many entries for apply.file: run `storectl apply` instead"
             )
@@ -81,18 +78,18 @@ class DeclaredFile:
     async def _open_ledger(self) -> tuple[Ledger, bytes]:
         """Returns the ledger and the key of its digests. A new key replaces one that was lost with the master key."""
         vault = self._core.vault
-        entry = (await self._registry.read()).get(_ENTRY)
+        entry = (await self._registry.read()).get(LEDGER_ENTRY)
         if entry is None or (vault.is_open and not vault.can_open(entry.stored_secret)):
             ledger = Ledger() if entry is None else entry.settings.without_digests()
             key = self._core.runtime.rng.randbytes(_KEY_BYTES).hex()
             with suppress(ExistsError):  # another node was faster
-                await self._registry.put(_ENTRY, ledger, key, may_replace=entry is not None)
-            entry = (await self._registry.read())[_ENTRY]
+                await self._registry.put(LEDGER_ENTRY, ledger, key, may_replace=entry is not None)
+            entry = (await self._registry.read())[LEDGER_ENTRY]
         return entry.settings, self._registry.secret_of(entry).encode()
 
     async def _record(self, undone: Sequence[PlanStep]) -> None:
         await self._registry.update(
-            _ENTRY, lambda ledger: self._values.record(ledger or Ledger(), undone)
+            LEDGER_ENTRY, lambda ledger: self._values.record(ledger or Ledger(), undone)
         )
 
 

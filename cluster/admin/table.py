@@ -9,6 +9,7 @@ from cluster.admin.handlers.healing import HEALING_OPERATIONS
 from cluster.admin.handlers.iam import IAM_OPERATIONS, PolicyHandlers
 from cluster.admin.handlers.indexes import INDEX_OPERATIONS
 from cluster.admin.handlers.layout import LAYOUT_OPERATIONS
+from cluster.admin.handlers.ledger import LEDGER_OPERATIONS
 from cluster.admin.handlers.nodes import NODE_OPERATIONS
 from cluster.admin.handlers.recovery import RECOVERY_OPERATIONS
 from cluster.admin.handlers.rotation import ROTATION_OPERATIONS
@@ -35,6 +36,7 @@ def built_in_operations(policies: PolicyHandlers) -> OperationTable:
             *GROUP_OPERATIONS,
             *policies.operations(),
             *DETAIL_OPERATIONS,
+            *LEDGER_OPERATIONS,
             *UPGRADE_OPERATIONS,
             *FORK_OPERATIONS,
             *ROTATION_OPERATIONS,

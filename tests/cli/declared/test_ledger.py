@@ -2,8 +2,9 @@
 
 import pytest
 
-from cli.declared.ledger import FileValues, Ledger, Verdict
+from cli.declared.ledger import FileValues, Verdict
 from cli.declared.steps import DeclaredValue, PlanStep
+from cluster.access.ledger import Ledger
 
 DUE, OVERRIDDEN, CONFLICTING = Verdict.DUE, Verdict.OVERRIDDEN, Verdict.CONFLICTING
 
@@ -40,6 +41,8 @@ def applied(*files):
         ("quota", "1a 1- 1a", DUE),
         ("quota", "1a 2a 1- 2a", CONFLICTING),
         ("quota", "1a 2- 1a", OVERRIDDEN),
+        ("policy", "1a 1b 1a", CONFLICTING),
+        ("existence", "1a 1- 1a", CONFLICTING),
         ("secret", "1a 1b", DUE),
         ("secret", "1a 1b 1a", CONFLICTING),
         ("password", "1a 1- 1a", CONFLICTING),

@@ -85,6 +85,11 @@ class DeclaringNode:
     def has_secret(self, key, secret):
         return self.send(iam.CompareSecret("key", key, secret))
 
+    def apply(self, declared):
+        self.file.write_text(json.dumps(declared))
+        done = self.node.storectl("apply", str(self.file))
+        assert done.returncode == 0, done.stderr
+
     def reload(self, declared, outcome="DeclarationApplied"):
         before = self.node.log.read_text().count(outcome)
         self.file.write_text(json.dumps(declared))
@@ -123,10 +128,40 @@ def test_no_revocation_is_undone_by_a_restart_or_by_an_edit_of_something_else(st
     assert store.send(GetStoreDescription()).connections == []
 
 
-def test_an_edit_can_be_taken_back_but_a_secret_never_returns(store):
-    for is_disabled in True, False, True:
-        store.reload({"users": {"bob": {"disabled": is_disabled, "keys": {"of-bob": SECRET}}}})
-        assert store.export()["users"]["bob"].get("disabled", False) is is_disabled
+def test_what_the_command_has_applied_is_not_applied_again(store):
+    edited = copy.deepcopy(DECLARED)
+    edited["users"]["eve"] = {}
+    store.secret.write_text("the second secret")
+    store.apply(edited)
+    store.send(iam.RotateAccessKey("rotated", "another secret"))
+    store.send(iam.RemoveUser("eve"))
+    store.reload(edited)
+    assert store.has_secret("rotated", "another secret")
+    assert "eve" not in store.export()["users"]
+
+    granting = copy.deepcopy(edited)
+    granting["users"]["bob"] |= {"policies": ["readwrite", "reading"]}
+    store.apply(granting)
+    store.reload(edited)
+    assert store.export()["users"]["bob"]["policies"] == ["readwrite"]
+
+    denying = copy.deepcopy(edited)
+    denying["policies"]["lock"] = json.loads(allowing("*", Effect="Deny"))
+    denying["users"]["bob"] |= {"policies": ["readwrite", "lock"]}
+    store.apply(denying)
+    store.reload(edited, "DeclarationRefused")
+    assert "lock" in store.export()["users"]["bob"]["policies"]
+
+
+def test_neither_a_grant_nor_a_secret_returns_without_the_operator(store):
+    store.reload(DECLARED | {"buckets": {"open": {"policy": None}}})
+    store.reload(DECLARED, "DeclarationRefused")
+    assert not store.export()["buckets"]["open"]
+    store.apply(DECLARED)
+    assert store.export()["buckets"]["open"]["policy"]
+    store.reload(DECLARED | {"buckets": {"open": {"policy": None}}})
+    assert not store.export()["buckets"]["open"]
+
     declared = {"users": {"bob": {"keys": {"of-bob": SECRET}}}}
     store.secret.write_text("the second secret")
     store.reload(declared)
