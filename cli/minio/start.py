@@ -25,6 +25,7 @@ from cluster.state.config import Config
 from ext.api import Extension
 from ext.minio.launch.command_line import CommandLine
 from ext.minio.launch.declarations import Provision
+from ext.minio.launch.status import warnings_extension
 from ext.minio.launch.translation import MinioServer, translate_server
 from ext.minio.launch.volumes import refuse_within_buckets
 from ext.notifications.holds import DeliveryHold
@@ -62,6 +63,7 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
             "minio-console": server.console,
             "minio-directories": directories,
             "minio-removals": removals,
+            "minio-warnings": warnings_extension(server.warnings),
         },
         redirects_browsers=False,
         planners=planners,

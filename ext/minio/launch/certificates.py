@@ -8,7 +8,7 @@ import attrs
 
 from cluster.base.errors import ConfigError
 from cluster.base.memory_files import create_memory_file
-from cluster.base.presence import exists, is_file, list_matching
+from cluster.base.presence import exists, is_file, is_symlink, list_matching
 from cluster.state.pem_files import read_authorities
 from ext.minio.launch.variables import MinioSettingUnused
 from s3.http.certificate_files import (
@@ -26,6 +26,7 @@ class Certificates:
     settings: dict[str, str]
     authorities: bytes
     unused: list[MinioSettingUnused]
+    warnings: tuple[str, ...] = ()  # for the status
 
 
 def read_certs_dir(directory: Path, *, is_named: bool) -> Certificates:
@@ -33,6 +34,8 @@ def read_certs_dir(directory: Path, *, is_named: bool) -> Certificates:
     try:
         certificate = directory / CERTIFICATE_NAME
         key = directory / KEY_NAME
+        for path in (certificate, key, *certificate.parents):
+            _refuse_dangling(path)
         has_certificate = exists(certificate)
         has_key = exists(key)
         files = [path for path in list_matching(directory / AUTHORITIES_NAME) if is_file(path)]
@@ -60,6 +63,15 @@ def read_certs_dir(directory: Path, *, is_named: bool) -> Certificates:
             MinioSettingUnused(str(directory), f"it has no {CERTIFICATE_NAME}, so HTTPS is off")
         )
     return Certificates(settings=settings, authorities=authorities.encode(), unused=unused)
+
+
+def _refuse_dangling(path: Path) -> None:
+    """Raises ConfigError for a link that leads nowhere, as into a disk that is not mounted. Raises OSError."""
+    if is_symlink(path) and not exists(path):
+        raise ConfigError(
+            f"the certificates cannot be read: {path} is a link to {path.readlink()}, which does not exist. Restore "
+            "that, or remove the link to serve plain HTTP"
+        )
 
 
 def trust_also(authorities: bytes, environment: dict[str, str]) -> None:

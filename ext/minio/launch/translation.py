@@ -1,5 +1,6 @@
 """Puts together what a node needs in order to stand in for `minio server`. It blocks."""
 
+import os
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -44,6 +45,7 @@ class MinioServer:
         console: An extension that leads browsers to the console.
         provisions: What the node declares at every start.
         events: What it logs first.
+        warnings: What its status shows for as long as it runs.
         entries: The names in the first volume, as they were before the provisions were made.
     """
 
@@ -54,6 +56,7 @@ class MinioServer:
     console: Extension
     provisions: Sequence[Provision]
     events: Sequence[object]
+    warnings: Sequence[str]
     entries: frozenset[str]
 
 
@@ -108,6 +111,7 @@ def translate_server(line: CommandLine, environment: Mapping[str, str]) -> Minio
         console=console,
         provisions=provisions,
         events=events,
+        warnings=certificates.warnings,
         entries=entries,
     )
 
@@ -138,8 +142,17 @@ def _find_certificates(
     default = home / ".minio/certs"
     if named or not _is_foreign(home):
         certificates = read_certs_dir(Path(named) if named else default, is_named=bool(named))
-    else:
+    elif config.tls_certificate:
         certificates = Certificates(settings={}, authorities=b"", unused=[])
+    else:
+        warning = (
+            f"HTTPS is off, and {default} could not be examined for certificates, because {home} is another user's. "
+            "Set HOME to a directory of this user, or name the certificates with --certs-dir"
+        )
+        unused = [MinioSettingUnused(str(default), warning)]
+        certificates = Certificates(
+            settings={}, authorities=b"", unused=unused, warnings=(warning,)
+        )
     needs_tls = has_scheme or any(volume.startswith("https://") for volume in volumes)
     if needs_tls and not (certificates.settings or config.tls_certificate):
         raise ConfigError(
@@ -149,11 +162,12 @@ def _find_certificates(
 
 
 def _is_foreign(home: Path) -> bool:
-    """Returns whether this user may not enter the home directory, as when a service has inherited that of root."""
+    """Returns whether the home directory is closed and not this user's, as when a service has inherited root's."""
     try:
         exists(home / ".minio")
     except OSError as error:
-        return isinstance(error, PermissionError)
+        is_own = is_visible(home) and home.stat().st_uid == os.geteuid()
+        return isinstance(error, PermissionError) and not is_own
     return False
 
 

@@ -59,3 +59,13 @@ def test_certificates_that_cannot_be_reached_do_not_turn_https_off(tmp_path, nam
     looping.symlink_to(looping)
     with pytest.raises(ConfigError, match="the certificates cannot be read"):
         read_certs_dir(tmp_path / "certs", is_named=is_named)
+
+
+@pytest.mark.parametrize("names", [["certs/public.crt", "certs/private.key"], ["certs"], [""]])
+def test_dangling_links_do_not_turn_https_off(tmp_path, names):
+    for name in names:
+        link = tmp_path / ".minio" / name
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.symlink_to(tmp_path / "not-mounted")
+    with pytest.raises(ConfigError, match="is a link to"):
+        read_certs_dir(tmp_path / ".minio/certs", is_named=False)
