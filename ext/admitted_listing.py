@@ -46,7 +46,7 @@ def _s3_caller(context: AdminContext) -> S3Caller:
         ACT_AS_ACCOUNT,
         remote=UNKNOWN_CLIENT if caller.is_relayed else caller.remote,
         is_secure=caller.is_secure,
-        now=context.node.core.access_clock.now(),
+        now=context.node.core.access_clock.possible_time(),
     )
     return S3Caller(
         identify=identify,

@@ -137,7 +137,7 @@ class DelegatedS3:
             verified=verified,
             head=head,
             region=self.context.region,
-            received=now,
+            received=now.latest,
             now=now,
         )
         target = Need("s3:ListBucket", call.bucket or "")

@@ -7,6 +7,7 @@ from typing import Protocol
 import attrs
 import msgspec
 
+from cluster.base.access_clock import PossibleTime
 from cluster.base.cache import MIB, SizedCache
 from cluster.base.clock_trust import ClockVerdict
 from cluster.base.errors import ClusterError
@@ -173,7 +174,7 @@ class Context:
     now: Callable[[], float]  # seconds since 1970
     offload: Offload
     clock_verdict: Callable[[], ClockVerdict] = ClockVerdict  # how far `now` can be trusted
-    clock_lag_ms: Callable[[], int] = lambda: 0  # see cluster.base.access_clock
+    access_verdict: Callable[[], ClockVerdict] = ClockVerdict  # see AccessClock.verdict
     # Returns whether the cluster has reached a feature level. An operation asks before it stores a newer format.
     has_level: Callable[[int], bool] = lambda _: True
     day_seconds: float = 86_400.0  # of lifecycle rules and restores; shorter in tests
@@ -201,12 +202,9 @@ class Context:
         factory=lambda: SizedCache(16 * MIB)
     )
 
-    def access_now(self) -> float:
-        """Returns the time by which presigned requests and the dates in policies are judged, in seconds since 1970.
-
-        It is the latest date that may be right, so a clock that has gone back revives no access.
-        """
-        return self.now() + self.clock_lag_ms() / 1000
+    def access_now(self) -> PossibleTime:
+        """Returns the time by which presigned requests and the dates in policies are judged; see AccessClock."""
+        return PossibleTime.around(self.now(), self.access_verdict())
 
     def earliest_now(self) -> float:
         """Returns the time by which retention periods end, in seconds since 1970.

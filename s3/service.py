@@ -208,6 +208,8 @@ class S3Service:
         except S3Error as error:
             trace.reason = error.reason or (error.message if error.status >= 500 else "")
             _note_error(trace, error)
+            if self._context.access_verdict().lag_ms:
+                _explain_expiry(error)
             response = _error_response(head, error, request_id)
         except ClusterError as error:
             translated = translate(error, subject_of(trace.route, trace.headers))
@@ -383,7 +385,7 @@ class S3Service:
         """Checks an authenticated request as far as that is possible without its bucket, and then attempts it."""
         context = self._context
         limits = self._settings.limits
-        received = context.access_now() if verified.presigned else context.now()
+        received = context.access_now().latest if verified.presigned else context.now()
         trace.route = route
         trace.headers = head.headers
         trace.identity = identity
@@ -535,7 +537,7 @@ class S3Service:
             self._credentials,
             region=settings.region,
             signature_v2=settings.signature_v2,
-            now=self._context.access_now(),
+            now=self._context.access_now().latest,
             keeps_raw_metadata=self._context.keeps_raw_metadata,
         )
         stored = await self._run_signed(
@@ -566,7 +568,7 @@ class S3Service:
                 "Signature Version 2 is turned off here: use AWS4-HMAC-SHA256.",
             )
         # A signed header is compared with the clock as it is, or a correct step back would lock all clients out.
-        now = self._context.access_now() if signed.presigned else self._context.now()
+        now = self._context.access_now().latest if signed.presigned else self._context.now()
         credential = await self._credentials.find(signed.access_key, session_token_of(head))
         secret = None if credential is None else credential.secret
         trace.note_claim(signed.access_key, is_known=credential is not None)
@@ -640,6 +642,15 @@ def _note_error(trace: RequestTrace, error: S3Error) -> None:
         trace.denial = error.reason or error.message
     if isinstance(access_key := error.fields.get("AWSAccessKeyId"), str):
         trace.note_claim(access_key, is_known=error.code == "SignatureDoesNotMatch")
+
+
+def _explain_expiry(error: S3Error) -> None:
+    """Tells the client of a node whose clock may be behind why something new can have expired."""
+    if error.message.endswith("expired."):
+        error.message += (
+            " The clock of this node may be behind, so it goes by the latest date that may be right. If the clock is "
+            "right, its operator can run `storectl node accept-clock`."
+        )
 
 
 def _common_headers(request_id: str, now: float) -> list[tuple[bytes, bytes]]:

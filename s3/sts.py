@@ -11,6 +11,7 @@ from typing import Protocol
 
 import attrs
 
+from cluster.base.access_clock import PossibleTime
 from s3.answered import RequestTrace
 from s3.authorization.roles import RoleRequest
 from s3.authorization.validation import validate_session_policy
@@ -89,7 +90,7 @@ class TokenService:
     _credentials: Credentials
     _issuer: SessionIssuer
     _now: Callable[[], float]
-    _access_now: Callable[[], float]
+    _access_now: Callable[[], PossibleTime]
 
     async def answer(self, head: RequestHead, body: RequestBody, trace: RequestTrace) -> Response:
         """Returns the response, which for an error has the format of STS. Raises BodyError."""
@@ -202,7 +203,7 @@ def _policy(fields: Mapping[str, str]) -> str:
     return document
 
 
-def _role(head: RequestHead, fields: Mapping[str, str], now: float) -> RoleRequest:
+def _role(head: RequestHead, fields: Mapping[str, str], now: PossibleTime) -> RoleRequest:
     for name in ("RoleArn", "RoleSessionName", "ExternalId"):
         if len(fields.get(name, "")) > _MAX_PARAMETER:
             raise StsError("ValidationError", f"{name} has more than {_MAX_PARAMETER} characters")

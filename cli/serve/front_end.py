@@ -203,7 +203,7 @@ def _make_context(
         region=config.region,
         now=runtime.now,
         clock_verdict=core.clock_verdict,
-        clock_lag_ms=core.access_clock.lag_ms,
+        access_verdict=core.access_clock.verdict,
         has_level=lambda level: core.layout.feature_level >= level,
         day_seconds=config.lifecycle_day_seconds,
         offload=runtime.offload,

@@ -53,12 +53,14 @@ class ClockVerdict(msgspec.Struct, frozen=True):
         ahead_ms: How far the clock may be ahead, or None if no period may end by it.
         behind_ms: How far the clock may be behind, or None if no period may begin by it.
         lag_ms: How far the clock may be behind, however far that is. Credentials expire that much earlier.
+        lead_ms: How far a clock in doubt may be ahead. What a policy grants from a date begins that much later.
     """
 
     doubt: str = ""
     ahead_ms: int | None = 0
     behind_ms: int | None = 0
     lag_ms: int = 0
+    lead_ms: int = 0
 
     def earliest_ms(self, wall_ms: int) -> int | None:
         """Returns a date that has been reached even if the clock is wrong, or None if there is none."""
@@ -242,7 +244,8 @@ def judge_clock(
         behind_ms = max(0, -differences[0], -clock.jumped_ms)
         # A COMPLIANCE retention that is far too long cannot be undone either.
         is_near = max(behind_ms, ahead_ms) <= MAX_MARGIN_MS
-        return ClockVerdict(doubt, None, behind_ms if is_near else None, behind_ms)
+        lag_ms, lead_ms = _find_error_bounds(clock, differences)
+        return ClockVerdict(doubt, None, behind_ms if is_near else None, lag_ms, lead_ms)
     if now_ms + clock.offset_ms < FIRST_DATE_MS:
         return ClockVerdict("has not been set. Synchronize it by NTP", None, None, -clock.jumped_ms)
     downtime_ms = clock.downtime_ms or 0
@@ -255,14 +258,27 @@ def judge_clock(
     if not clock.jumped_ms:
         size = _format_duration(downtime_ms)
         doubt = f"has jumped forward by {size}, unless the node was stopped for that long. {advice.format(size)}"
-        return ClockVerdict(doubt, downtime_ms, 0)
+        return ClockVerdict(doubt, downtime_ms, 0, lead_ms=downtime_ms)
     size_ms = abs(clock.jumped_ms)
     if clock.jumped_ms > 0:
         doubt = f"has jumped forward by {_format_duration(size_ms)}. {advice.format(_format_duration(size_ms))}"
-        return ClockVerdict(doubt, size_ms + downtime_ms, 0)
+        return ClockVerdict(doubt, size_ms + downtime_ms, 0, lead_ms=size_ms + downtime_ms)
     waiting = _format_duration(min(size_ms, SETTLING_MS))
     doubt = f"has jumped back by {_format_duration(size_ms)}. {advice.format(waiting)}"
     return ClockVerdict(doubt, None, size_ms if size_ms <= MAX_MARGIN_MS else None, size_ms)
+
+
+def _find_error_bounds(clock: ClockReading, differences: Sequence[int]) -> tuple[int, int]:
+    """Returns how far a clock may be behind and ahead, given how far it is ahead of those that disagree, in order.
+
+    A clock that has not jumped yields only to a difference that two others show.
+    """
+    witnesses = 1 if clock.jumped_ms else 2
+    if len(differences) < witnesses:
+        return 0, 0
+    lag_ms = max(0, -differences[witnesses - 1], -clock.jumped_ms)
+    lead_ms = max(0, differences[-witnesses], clock.jumped_ms)
+    return lag_ms, lead_ms
 
 
 def _format_duration(ms: int) -> str:

@@ -86,6 +86,8 @@ def explain_doubt(layout: Layout, node: NodeId, verdict: ClockVerdict) -> ClockV
         effect = "expires nothing and ends no retention period"
     else:
         effect = "expires nothing, and neither begins nor ends a retention period"
+    if verdict.lag_ms:
+        effect += ". Presigned URLs and credentials expire there by the latest date that may be right, even new ones"
     name = name_of(layout, node)
     return replace(
         verdict, doubt=f"the clock of node {name} {verdict.doubt}. Until then that node {effect}"

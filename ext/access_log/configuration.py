@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from cluster.base.access_clock import PossibleTime
 from cluster.base.errors import NotFoundError
 from cluster.objects.model import Bucket
 from ext.access_log.batches import LogSource
@@ -96,7 +97,7 @@ async def _bind_target(context: Context, request: S3Request, target: LogTarget) 
         ),
         region=context.region,
         received=now,
-        now=now,
+        now=PossibleTime.exactly(now),
     )
     need = _need_to_write(context, bucket, target)
     writer_access = RequestAccess(context, BucketLookup(context.objects), facts, need)

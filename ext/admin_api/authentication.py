@@ -34,7 +34,7 @@ class WebAuthenticator:
         """`now` returns seconds since 1970."""
         self._node = service.node
         self._now = now
-        self._access_now = service.node.core.access_clock.now
+        self._access_now = service.node.core.access_clock.possible_time
         self.cookie = SessionCookie(service.node.layout.cluster)
         self.credentials = Authenticator(
             service.node.core, outage_actions=outage_actions(service.operations)

@@ -3,6 +3,7 @@
 from functools import partial
 
 from cluster.admin.api.base import AdminCaller
+from cluster.base.access_clock import PossibleTime
 from ext.identity.credentials import NodeCredential
 from ext.site import WebCaller
 from s3.authorization.admin_actions import is_denied, may_administer
@@ -13,11 +14,11 @@ def describe_caller(
     head: RequestHead,
     credential: NodeCredential,
     payload: str | None,
-    now: float,
+    now: PossibleTime,
     *,
     has_quorum: bool = True,
 ) -> WebCaller:
-    """Returns the caller of a request. `now` is in seconds since 1970. For the other arguments, see WebCaller."""
+    """Returns the caller of a request. For the arguments, see WebCaller."""
     identity = credential.identity
     is_secure = head.scheme == "https"
     admin = AdminCaller(

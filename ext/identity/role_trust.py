@@ -3,6 +3,7 @@
 from cluster.access.records import Role
 from cluster.access.resolve import Holder
 from cluster.access.session_tokens import RoleOrigin, WebOrigin
+from cluster.base.access_clock import PossibleTime
 from cluster.base.ids import principal_id
 from ext.identity.credentials import identity_of
 from s3.authorization.roles import RoleRequest, TrustingRole, denies_web_identity, trusts_caller
@@ -37,7 +38,7 @@ def has_lost_role(holder: Holder) -> bool:
         external_id=assumption.external_id,
         remote=assumption.remote,
         is_secure=assumption.is_secure,
-        now=assumption.time_ms / 1000,
+        now=PossibleTime.exactly(assumption.time_ms / 1000),
     )
     if isinstance(caller.origin, WebOrigin):  # neither its claims nor the trust can have changed
         return denies_web_identity(role, identity_of(caller), request)

@@ -164,7 +164,7 @@ class _WebsiteRequest(msgspec.Struct, frozen=True):
             verified=UNSIGNED,
             head=self.head,
             region=context.region,
-            received=now,
+            received=now.latest,
             now=now,
         )
         need = Need("s3:GetObject", self.bucket.name, key.encode(), existing=True)

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 import attrs
 
+from cluster.base.access_clock import PossibleTime
 from cluster.base.ids import DEFAULT_ACCOUNT
 from s3.authorization.facts import PermissionFacts, RequestFacts
 from s3.policies.decision import Decision, Question, evaluate
@@ -34,9 +35,9 @@ _NO_STATEMENTS = Statements()
 
 
 def may_administer(
-    identity: Identity, action: str, *, remote: str, is_secure: bool, now: float
+    identity: Identity, action: str, *, remote: str, is_secure: bool, now: PossibleTime
 ) -> bool:
-    """Returns whether a caller at the address `remote` may run an admin operation. `now` is in seconds since 1970."""
+    """Returns whether a caller at the address `remote` may run an admin operation."""
     return _allows(identity, action, caller_facts(identity, action, remote, is_secure, now))
 
 
@@ -45,7 +46,9 @@ def may_always_administer(identity: Identity, action: str) -> bool:
     return _allows(identity, action, _UnknownFacts())
 
 
-def is_denied(identity: Identity, action: str, *, remote: str, is_secure: bool, now: float) -> bool:
+def is_denied(
+    identity: Identity, action: str, *, remote: str, is_secure: bool, now: PossibleTime
+) -> bool:
     """Returns whether a Deny in any policy of the caller, its key or its session covers an action.
 
     Only a pattern that begins with "sts:" denies a web identity or a person of the directory a session of its own. A
@@ -73,7 +76,7 @@ def _allows(identity: Identity, action: str, facts: Facts) -> bool:
 
 
 def caller_facts(
-    identity: Identity, action: str, remote: str, is_secure: bool, now: float
+    identity: Identity, action: str, remote: str, is_secure: bool, now: PossibleTime
 ) -> Facts:
     """Returns the values of the condition keys for an action that concerns no bucket. `remote` may be unknown."""
     scheme = "https" if is_secure else "http"
@@ -90,7 +93,7 @@ def caller_facts(
         access_key=identity.access_key, payload=UNSIGNED_PAYLOAD, presigned=False, signature=""
     )
     request = RequestFacts(
-        identity=identity, verified=verified, head=head, region="", received=now, now=now
+        identity=identity, verified=verified, head=head, region="", received=now.latest, now=now
     )
     return _CallerFacts(PermissionFacts(request, Need(action, ""), "", None))
 

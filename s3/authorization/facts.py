@@ -11,8 +11,10 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from cluster.base.access_clock import PossibleTime
 from cluster.base.ids import role_principal
 from cluster.objects.model import version_text
+from s3.policies.conditions import EARLIEST_KEYS
 from s3.policies.language import CLAIM, EXISTING_TAG, LDAP_KEYS, REQUEST_TAG
 from s3.policies.patterns import UnknownFactError
 from s3.policies.principals import ACCOUNT_ID
@@ -86,7 +88,7 @@ class RequestFacts(msgspec.Struct, frozen=True, kw_only=True):
     head: RequestHead
     region: str  # as configured; if empty, the region in the signature applies
     received: float
-    now: float  # later than `received` when a request is authorized again after its body
+    now: PossibleTime  # later than `received` when a request is authorized again after its body
 
 
 class PermissionFacts(msgspec.Struct, frozen=True):
@@ -211,8 +213,12 @@ def _payload(facts: RequestFacts) -> str | None:
 
 _Fact = Callable[[RequestFacts], str | None]
 _OF_REQUEST: Mapping[str, _Fact] = {
-    "aws:currenttime": lambda facts: datetime.fromtimestamp(facts.now, UTC).isoformat(),
-    "aws:epochtime": lambda facts: str(int(facts.now)),
+    "aws:currenttime": lambda facts: datetime.fromtimestamp(facts.now.latest, UTC).isoformat(),
+    "aws:epochtime": lambda facts: str(int(facts.now.latest)),
+    EARLIEST_KEYS["aws:currenttime"]: lambda facts: datetime.fromtimestamp(
+        facts.now.earliest, UTC
+    ).isoformat(),
+    EARLIEST_KEYS["aws:epochtime"]: lambda facts: str(int(facts.now.earliest)),
     "aws:principalisawsservice": lambda _: "false",
     "aws:principaltype": _principal_type,
     "aws:referer": lambda facts: _header(facts, b"referer"),

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 import attrs
 from msgspec.structs import replace
 
+from cluster.base.access_clock import PossibleTime
 from s3.authorization.admin_actions import ASSUME_ROLE, ASSUME_WITH_WEB_IDENTITY, caller_facts
 from s3.policies.decision import Decision, Question, evaluate
 from s3.policies.language import CLAIM, Grants, Statement, Statements
@@ -20,14 +21,14 @@ from s3.request import ANONYMOUS, Identity
 
 @attrs.frozen(kw_only=True)
 class RoleRequest:
-    """What a client of STS says about a role, and the facts of its request. `now` is in seconds since 1970."""
+    """What a client of STS says about a role, and the facts of its request."""
 
     arn: str
     session_name: str
     external_id: str
     remote: str
     is_secure: bool
-    now: float
+    now: PossibleTime
     is_relayed: bool = False  # see RequestHead
 
     @property

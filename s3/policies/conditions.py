@@ -85,6 +85,8 @@ _NEGATED = {
     "NumericNotEquals": "NumericEquals",
     "DateNotEquals": "DateEquals",
 }
+# While a clock is in doubt, the keys of the present have its latest possible value, and these have the earliest.
+EARLIEST_KEYS = {key: f"earliest {key}" for key in ("aws:currenttime", "aws:epochtime")}
 _PARSING_COST = 4  # of parsing a fact, in the unit of Pattern.cost
 
 
@@ -126,6 +128,14 @@ class Condition(msgspec.Struct, frozen=True):
         needs_all = self.each == ("ForAnyValue" if self.is_negated else "ForAllValues")
         return self._match_values(actual, facts, needs_all=needs_all) is not self.is_negated
 
+    def applies(self, facts: Facts, *, allow: bool) -> bool:
+        """Like `holds`. In an Allow it must hold at both bounds of the present, and in a Deny at either."""
+        holds = self.holds(facts)
+        earliest_key = EARLIEST_KEYS.get(self.key)
+        if earliest_key is None or holds is not allow or not facts.get(earliest_key):
+            return holds
+        return msgspec.structs.replace(self, key=earliest_key).holds(facts)
+
     def _match_values(self, actual: Sequence[str], facts: Facts, *, needs_all: bool) -> bool:
         if self.literals is None:
             matches = (self._matches(text, facts) for text in actual)
@@ -144,12 +154,12 @@ class Condition(msgspec.Struct, frozen=True):
         return any(comparison.test(fact, value) for value in self.values)
 
 
-def all_hold(conditions: Sequence[Condition], facts: Facts) -> bool:
-    """Returns whether all conditions hold. Raises UnknownFactError only if that depends on an unknown fact."""
+def all_hold(conditions: Sequence[Condition], facts: Facts, *, allow: bool) -> bool:
+    """Returns whether all conditions apply. Raises UnknownFactError only if that depends on an unknown fact."""
     unknown = None
     for condition in conditions:
         try:
-            if not condition.holds(facts):
+            if not condition.applies(facts, allow=allow):
                 return False
         except UnknownFactError as error:
             unknown = error.args

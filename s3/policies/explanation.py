@@ -59,7 +59,7 @@ class DeniedQuestion(msgspec.Struct, frozen=True):
             for condition in statement.conditions:
                 if doubt := _describe_unknown([condition], question.facts):
                     return f"; {statement.origin} does not apply{doubt}"
-                if not condition.holds(question.facts):
+                if not condition.applies(question.facts, allow=True):
                     return f"; the condition on {condition.key} in {statement.origin} does not hold"
         return ""
 

@@ -194,7 +194,7 @@ class Statement:
             return True
         if self.ids:
             facts = facts_for_conditions(facts, self.ids)
-        return all_hold(self.conditions, facts)
+        return all_hold(self.conditions, facts, allow=self.allow)
 
     def is_about(self, resource: str, facts: Facts = NO_FACTS, *, is_foreign: bool = False) -> bool:
         """Returns whether the statement covers this resource and request. The caller checks the action."""

@@ -165,7 +165,8 @@ class GatewayCore(Coordinator):
         # Only the storage process knows the earlier jumps and the peers, so nothing is concluded until its next report.
         doubt = judge_clock(clock, [clock], nodes=1, now_ms=self.runtime.steady_ms()).doubt
         lag_ms = max(0, self._state.clock_verdict.lag_ms - clock.jumped_ms)
-        return explain_doubt(self.layout, self.me, ClockVerdict(doubt, None, None, lag_ms))
+        lead_ms = max(0, self._state.clock_verdict.lead_ms + clock.jumped_ms)
+        return explain_doubt(self.layout, self.me, ClockVerdict(doubt, None, None, lag_ms, lead_ms))
 
     def _is_told(self, peer: NodeId) -> bool:
         """Returns whether the storage process watches the peer, which it does for as long as it answers."""

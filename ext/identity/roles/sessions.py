@@ -153,7 +153,10 @@ class RoleSessions:
                 f"DurationSeconds exceeds the {role.max_session_seconds} that role {role.name} allows",
             )
         assumption = Assumption(
-            request.external_id, request.source_address, request.is_secure, int(request.now * 1000)
+            request.external_id,
+            request.source_address,
+            request.is_secure,
+            int(request.now.latest * 1000),
         )
         origin = RoleOrigin(
             role.name, role.role_id, role.generation, request.session_name, source, assumption

@@ -12,7 +12,7 @@ from cluster.access.passwords import MAX_PENDING_HASHES, Passwords, _hash, _matc
 from cluster.access.records import SIGN_OUTS, UserGroup
 from cluster.access.registers import list_names
 from cluster.access.sessions import Sessions
-from cluster.base.access_clock import AccessClock
+from cluster.base.access_clock import AccessClock, PossibleTime
 from cluster.base.clock_trust import ClockVerdict
 from cluster.base.errors import ConfigError, ExistsError, OverloadedError, UnavailableError
 from ext.identity.authenticator import SIGN_IN_SECONDS, Authenticator
@@ -45,7 +45,9 @@ def with_sessions(node):
 
 
 def may(credential, action):
-    return may_administer(credential.identity, action, remote="::1", is_secure=True, now=0)
+    return may_administer(
+        credential.identity, action, remote="::1", is_secure=True, now=PossibleTime.exactly(0)
+    )
 
 
 async def add_ann(node, *policies):

@@ -99,13 +99,28 @@ def test_how_far_a_clock_may_be_wrong(clock, others, ahead_ms, behind_ms):
         (JUMPED, [JUMPED, JUMPED], 0),
         (CORRECTED, [], 2 * HOUR),
         (ClockReading(0, -2 * DAY), [], 2 * DAY),
-        (RIGHT, [AHEAD], 2 * HOUR),
+        (RIGHT, [AHEAD], 0),
+        (RIGHT, [AHEAD, AHEAD], 2 * HOUR),
         (RIGHT, [BEHIND, BEHIND], 0),
         (ClockReading(-START, -START), [], START),
     ],
 )
 def test_the_lag_of_a_clock_has_no_limit(clock, others, lag_ms):
     assert judge_clock(clock, [clock, *others], 1 + len(others), START).lag_ms == lag_ms
+
+
+@pytest.mark.parametrize(
+    ("clock", "others", "lead_ms"),
+    [
+        (RIGHT, [BEHIND], 0),
+        (AHEAD, [RIGHT, RIGHT], 2 * HOUR),
+        (ClockReading(HOUR, HOUR), [], HOUR),
+        (ClockReading(0, 0, HOUR), [], 0),
+        (CORRECTED, [], 0),
+    ],
+)
+def test_a_clock_in_doubt_may_lead(clock, others, lead_ms):
+    assert judge_clock(clock, [clock, *others], 1 + len(others), START).lead_ms == lead_ms
 
 
 def test_the_first_date_of_a_clock_that_was_never_set_is_trusted():

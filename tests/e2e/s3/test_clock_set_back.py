@@ -61,17 +61,36 @@ def test_an_upload_form_stays_expired(node, seconds, is_granted):
     assert answer.status_code == (204 if is_granted else 403)
 
 
-@LIFETIMES
-def test_a_grant_until_a_date_stays_ended(node, seconds, is_granted):
-    until = datetime.fromtimestamp(int(time.time()) + seconds, UTC).isoformat()
-    statement = {
+def test_the_refusal_and_the_status_say_why_a_fresh_url_has_expired(node):
+    url = connect(node, "s3v4").generate_presigned_url("get_object", OBJECT, 60)
+    assert "node accept-clock" in httpx2.get(url).text
+    assert "Presigned URLs" in " ".join(node.status()["warnings"])
+
+
+@pytest.mark.parametrize(
+    ("effect", "operator", "seconds", "is_granted"),
+    [
+        ("Allow", "DateLessThan", BACK_SECONDS // 2, False),
+        ("Allow", "DateLessThan", BACK_SECONDS * 2, True),
+        ("Allow", "DateGreaterThan", BACK_SECONDS // 2, False),
+        ("Allow", "DateGreaterThan", -60, True),
+        ("Deny", "DateLessThan", BACK_SECONDS // 2, False),
+        ("Deny", "DateLessThan", -60, True),
+        ("Deny", "DateGreaterThan", BACK_SECONDS // 2, False),
+        ("Deny", "DateGreaterThan", BACK_SECONDS * 2, True),
+    ],
+)
+def test_a_policy_must_grant_at_every_possible_date(node, effect, operator, seconds, is_granted):
+    date = datetime.fromtimestamp(int(time.time()) + seconds, UTC).isoformat()
+    public = {
         "Effect": "Allow",
         "Principal": "*",
         "Action": "s3:GetObject",
         "Resource": "arn:aws:s3:::data/*",
-        "Condition": {"DateLessThan": {"aws:CurrentTime": until}},
     }
-    policy = {"Version": "2012-10-17", "Statement": [statement]}
+    dated = public | {"Effect": effect, "Condition": {operator: {"aws:CurrentTime": date}}}
+    statements = [dated] if effect == "Allow" else [public, dated]
+    policy = {"Version": "2012-10-17", "Statement": statements}
     ask(node, "PUT", "/data", json.dumps(policy).encode(), "policy")
     assert httpx2.get(f"{node.endpoint}/data/key").status_code == (200 if is_granted else 403)
 

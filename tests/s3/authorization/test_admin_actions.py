@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from cluster.base.access_clock import PossibleTime
 from s3.authorization.admin_actions import (
     ASSUME_ROLE,
     is_denied,
@@ -15,7 +16,7 @@ from s3.policies.language import BUILT_IN, EVERYTHING, grants_of, limit_grants, 
 from s3.request import Identity
 
 ADMIN = {"Effect": "Allow", "Action": "admin:*"}
-WHERE = {"remote": "10.0.0.1", "is_secure": False, "now": 0}
+WHERE = {"remote": "10.0.0.1", "is_secure": False, "now": PossibleTime.exactly(0)}
 
 
 def policy(*statements):

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from cluster.base.access_clock import PossibleTime
 from s3.authorization.admin_actions import may_administer
 from s3.policies.language import grants_of
 from s3.protocol.messages import UNKNOWN_CLIENT
@@ -34,7 +35,11 @@ async def test_an_unknown_address_grants_nothing(condition):
         assert (await Store(own).send(FORWARDED)).status == 403
         identity = Identity(access_key="AK", owner="root", owner_id="root", grants=own)
         assert not may_administer(
-            identity, "admin:ListUsers", remote=UNKNOWN_CLIENT, is_secure=True, now=0
+            identity,
+            "admin:ListUsers",
+            remote=UNKNOWN_CLIENT,
+            is_secure=True,
+            now=PossibleTime.exactly(0),
         )
 
 

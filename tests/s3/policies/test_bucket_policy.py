@@ -5,6 +5,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from cluster.base.access_clock import PossibleTime
 from s3.authorization.facts import PermissionFacts, RequestFacts
 from s3.buckets.settings import BucketSettings, encode_settings
 from s3.policies.conditions import PolicyError
@@ -369,7 +370,12 @@ def facts(access_key="AK", user="ann", **headers):
     )
     head = replace(head, remote="10.0.0.1", scheme="https", tls="1.3")
     known = RequestFacts(
-        identity=identity, verified=verified, head=head, region="", received=NOW + 2, now=NOW + 9
+        identity=identity,
+        verified=verified,
+        head=head,
+        region="",
+        received=NOW + 2,
+        now=PossibleTime.exactly(NOW + 9),
     )
     return PermissionFacts(
         known,

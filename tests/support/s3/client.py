@@ -9,6 +9,7 @@ from urllib.parse import quote
 import attrs
 import trio
 
+from cluster.base.access_clock import PossibleTime
 from cluster.base.errors import ClusterError
 from s3.authorization.access import RequestAccess
 from s3.authorization.facts import RequestFacts
@@ -127,7 +128,7 @@ class Client:
             head=head,
             region=self.region,
             received=now,
-            now=now,
+            now=PossibleTime.exactly(now),
         )
         access = RequestAccess(context, BucketLookup(context.objects), facts, target)
         request = S3Request(
