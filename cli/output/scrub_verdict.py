@@ -46,11 +46,17 @@ def print_verdict(verdict: ScrubVerdict, drive: str) -> None:
     paragraph(f"lost: {plural(len(lost), 'object')}")
     if lost:
         table(("bucket", "key", "version"), lost)
+    if verdict.unreadable:
+        paragraph(f"unreadable now: {plural(len(verdict.unreadable), 'object')}")
+        rows = [(row.bucket, row.key, row.options) for row in verdict.unreadable]
+        table(("bucket", "key", "version"), rows)
     for gap in verdict.gaps:
         print_warning(gap)
     outcome = _OUTCOMES[verdict.outcome]
     if drive and verdict.outcome == "intact":
         outcome = f"no damage remains on drive {drive}; the others were not verified"
+    if verdict.unreadable and verdict.outcome == "incomplete":
+        outcome = "no loss is proven, but SOME DATA IS UNREADABLE NOW, while drives are absent"
     paragraph(f"verdict: {outcome}")
 
 

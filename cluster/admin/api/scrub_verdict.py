@@ -35,6 +35,8 @@ class ScrubVerdict(AdminResponse, frozen=True, kw_only=True):
     lost_keys: Sequence[LostKeys]
     lost_copies: Sequence[LostCopyInfo]
     gaps: list[str]  # what could not be verified or searched
+    # In the place of `lost` while drives are absent, because these may have what is missing.
+    unreadable: Sequence[UnreadableObject] = ()
 
 
 class GetScrubVerdict(AdminRequest[ScrubVerdict], frozen=True):

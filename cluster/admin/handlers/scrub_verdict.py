@@ -32,6 +32,7 @@ async def _get_verdict(context: AdminContext, request: api.GetScrubVerdict) -> a
     """The steps are in the order of the work, so that what moves on meanwhile is seen by a later step."""
     core = context.node.core
     drives = await drives_in_use(context.node)
+    has_absent_drives = any(drive.scrub.progress is None for drive in drives)
     if request.drive:
         drives = [drive for drive in drives if drive.drive == request.drive]
         if not drives:
@@ -46,6 +47,12 @@ async def _get_verdict(context: AdminContext, request: api.GetScrubVerdict) -> a
     repaired = await _name_keys(core, (row for node in repairs.values() for row in node.rows))
     is_complete = not silent and all(node.is_complete for node in repairs.values())
     gaps = _list_gaps(drives, report)
+    lost, unreadable = ([], report.lost) if has_absent_drives else (report.lost, [])
+    if unreadable:
+        gaps.append(
+            "absent drives may have what the unreadable objects lack: bring those drives back, and scrub again. If "
+            "they are gone for good, `storectl heal status` says what you can do"
+        )
     if not request.drive:
         gaps += _list_tier_gaps(tiers, report)
     is_scrubbing_drives = any(scrub.progress is not None and scrub.progress < 1 for scrub in scrubs)
@@ -55,7 +62,7 @@ async def _get_verdict(context: AdminContext, request: api.GetScrubVerdict) -> a
         outcome = "scrubbing"
     elif is_repairing:
         outcome = "repairing"
-    elif report.lost or report.lost_copies or (report.lost_keys and not has_parity(core.layout)):
+    elif lost or report.lost_copies or (report.lost_keys and not has_parity(core.layout)):
         outcome = "lost"
     return api.ScrubVerdict(
         outcome=outcome,
@@ -65,10 +72,11 @@ async def _get_verdict(context: AdminContext, request: api.GetScrubVerdict) -> a
         corruptions=sum(scrub.corruptions or 0 for scrub in scrubs),
         repaired=repaired[:_MAX_REPAIRED],
         are_all_repaired_shown=is_complete and len(repaired) <= _MAX_REPAIRED,
-        lost=report.lost,
+        lost=lost,
         lost_keys=report.lost_keys,
         lost_copies=report.lost_copies,
         gaps=gaps,
+        unreadable=unreadable,
     )
 
 

@@ -47,6 +47,7 @@ function draw(verdict) {
       ["Lost versions", formatCount(lost.length)],
     ]),
     keyTable("Lost objects", lost, versionColumn),
+    keyTable("Objects that are unreadable now", verdict.unreadable, versionColumn),
     keyTable("Repaired keys", repaired),
   ];
 }
