@@ -23,7 +23,9 @@ async def find_deleted_versions(
 ) -> DeletedVersions:
     """Returns a page of what all nodes have recorded, or only this node's if the request was forwarded."""
     pages, silent = await context.ask_nodes(request, lambda: _search_here(context, request))
-    unknown = [f"node {name} does not answer, so its history is unknown" for name in silent]
+    unknown = [
+        f"node {name} is away, or runs a version that cannot search its history" for name in silent
+    ]
     return merge_pages([*pages.values(), DeletedVersions({}, gaps=unknown)])
 
 

@@ -116,7 +116,9 @@ class _Rewinds:
             is_needed = request.needs_snapshot or rewind.generation is not None
             store = context.node.store.context
             safeguard = partial(take_safeguard, store, request.bucket, rewind, is_needed=is_needed)
-            return await rewinder.run(request.after, request.planned, safeguard)
+            return await rewinder.run(
+                request.after, request.planned, safeguard, accepts_gaps=request.accepts_gaps
+            )
 
     async def rewind(self, context: AdminContext, request: api.RewindBucket) -> api.RewindPage:
         """See RewindBucket."""

@@ -7,14 +7,15 @@ import attrs
 import trio
 from msgspec.structs import replace
 
-from cluster.admin.api.rewind import RewindPage, RewoundKey
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.rewind import RewindPage, RewoundKey, explain_gaps
 from cluster.base.errors import ClusterError, NotFoundError, PreconditionError, StaleBucketError
 from cluster.base.supervision import run_for_each
 from cluster.objects.model import Absent, Bucket, HeadIs, Precondition, Version
 from ext.rewind.changes import KeyChange
 from ext.rewind.permissions import authorize_change
 from ext.rewind.restoring import Restoration
-from ext.rewind.targets import Target, find_object
+from ext.rewind.targets import Page, Target, find_object
 from s3.errors import S3Error
 from s3.objects.causes import CauseName, caused_by
 from s3.objects.deletions import KeyDeleted
@@ -48,18 +49,25 @@ class Rewinder:
 
     async def plan(self, after: str) -> RewindPage:
         """Returns what `run` would do."""
-        return await self._visit_page(after, self._plan_key)
+        return await self._visit_page(await self.target.read_page(after), self._plan_key)
 
-    async def run(self, after: str, planned: int, safeguard: Safeguard) -> RewindPage:
-        """Changes the keys that differ, except for those that were written after the hybrid time `planned`."""
+    async def run(
+        self, after: str, planned: int, safeguard: Safeguard, *, accepts_gaps: bool = False
+    ) -> RewindPage:
+        """Changes the keys that differ, except for those that were written after the hybrid time `planned`.
+
+        Raises AdminError if not all deletions are known, unless the caller `accepts_gaps`.
+        """
+        page = await self.target.read_page(after)
+        if page.gaps and not accepts_gaps:
+            raise AdminError(409, explain_gaps(page.gaps))
         return await self._visit_page(
-            after, lambda change: self._rewind_key(change, planned, safeguard)
+            page, lambda change: self._rewind_key(change, planned, safeguard)
         )
 
     async def _visit_page(
-        self, after: str, visit: Callable[[KeyChange], Awaitable[RewoundKey | None]]
+        self, page: Page, visit: Callable[[KeyChange], Awaitable[RewoundKey | None]]
     ) -> RewindPage:
-        page = await self.target.read_page(after)
         changes = page.changes
         results: list[RewoundKey] = []
         deadline = math.inf

@@ -81,6 +81,13 @@ class _Tally:
     metavar="MARK",
     help="Spare the keys that clients have written since an interrupted run, which has printed this mark.",
 )
+@click.option(
+    "--accept-gaps",
+    "accepts_gaps",
+    is_flag=True,
+    help="With --to, go on although the nodes' history of deletions has a gap. A key whose version was deleted by its "
+    "id may then get a wrong state.",
+)
 @click.option("--dry-run", is_flag=True, help="List all that would change, and change nothing.")
 @YES
 @STATE
@@ -92,6 +99,7 @@ def bucket_rewind(
     undo: str | None,
     prefix: str,
     planned: int | None,
+    accepts_gaps: bool,
     dry_run: bool,
     yes: bool,
     state: Path | None,
@@ -99,11 +107,13 @@ def bucket_rewind(
     """Return the objects of a bucket to a snapshot, or those of a versioned bucket to an earlier time.
 
     It shows its plan, takes a temporary snapshot, and then copies or deletes the keys that differ. For seven days, the
-    command that it prints undoes that. The status is 1 if a key does not get its earlier state, or if that cannot be
-    ruled out.
+    command that it prints undoes that. The status is 1 if a key does not get its earlier state. A rewind to a time
+    is refused if not all deletions since then are known.
     """
     if sum(map(bool, (to, to_snapshot, undo))) != 1:
         raise click.UsageError("give one of --to, --to-snapshot and --undo")
+    if accepts_gaps and not to:
+        raise click.UsageError("--accept-gaps needs --to")
     query = api.PlanRewind(name, prefix, snapshot=to_snapshot or "", undo=undo or "")
     first = call_node(state, _with_time(query, to) if to else query)
     if to:
@@ -122,6 +132,9 @@ def bucket_rewind(
     paragraph(f"Plan: {plan.describe('restore', 'delete')}.")
     for note in first.notes:
         paragraph(note)
+    if plan.gaps and not accepts_gaps:
+        paragraph("Nothing was changed.")
+        fail(api.explain_gaps(sorted(plan.gaps)), exits.FAILED)
     if dry_run or not plan.changes:
         paragraph("Nothing was changed.")
         _fail_for_problems(plan, "cannot be returned to that time")
@@ -135,6 +148,7 @@ def bucket_rewind(
         snapshot=query.snapshot,
         undo=query.undo,
         needs_snapshot=first.undo_snapshot is not None,
+        accepts_gaps=accepts_gaps,
     )
     _print_ways_on(state, request, first)  # first, because a process that is killed cannot
     done = _run_rewind(state, request, plan.actions.total() + plan.unchanged)
@@ -160,11 +174,6 @@ def _run_rewind(state: Path | None, request: api.RewindBucket, total: int) -> _T
 def _fail_for_problems(tally: _Tally, predicate: str) -> None:
     if tally.problems:
         fail(f"{plural(tally.problems, 'key')} {predicate}: see the reasons above", exits.FAILED)
-    if tally.gaps:
-        fail(
-            "a key may not get its earlier state, because not all deletions since then are known",
-            exits.FAILED,
-        )
 
 
 def _with_time(query: api.PlanRewind, time: str) -> api.PlanRewind:
@@ -218,7 +227,8 @@ def _print_ways_on(state: Path | None, request: api.RewindBucket, plan: api.Rewi
     goal = to_time(request.to_ms)
     if request.snapshot or request.undo:
         goal = f"--undo={request.undo}" if request.undo else f"--to-snapshot={request.snapshot}"
-    again = command(goal, *prefix, f"--planned={request.planned}")
+    consent = ["--accept-gaps"] if request.accepts_gaps else []
+    again = command(goal, *prefix, *consent, f"--planned={request.planned}")
     print(f"If this is interrupted, continue with:\n  {again}")
     if request.needs_snapshot:
         undo = command(f"--undo={api.name_undo_snapshot(request.planned)}")

@@ -16,6 +16,14 @@ def name_undo_snapshot(planned: int) -> str:
     return f"rewind-{planned}"
 
 
+def explain_gaps(gaps: Sequence[str]) -> str:
+    """Returns the refusal of a rewind to a time that may not know of all deletions since then."""
+    return (
+        f"any key could get a wrong state, because {', and '.join(gaps)}. Rewind to a snapshot, bring back a node "
+        "that is away, or accept that risk with --accept-gaps"
+    )
+
+
 class RewoundKey(AdminResponse, frozen=True):
     """A key that differs from its earlier state, or of which that cannot be ruled out."""
 
@@ -77,6 +85,8 @@ class RewindBucket(AdminRequest[RewindPage], frozen=True):
     `is_one_key`, the prefix is the whole key. With `only_adds`, no key is deleted. Before its first change, a rewind
     takes a temporary snapshot. If it cannot, a rewind to a time goes on without one, unless it `needs_snapshot`.
 
+    A page with `gaps` is refused with status 409 before it changes anything, unless the request `accepts_gaps`.
+
     The caller needs the S3 permissions to list the versions, and to copy or delete each key. A key that was written
     after `planned`, which comes from the first page of PlanRewind, is left alone. While large objects are being copied,
     the page is empty and has the `after` of the request: send the same request again.
@@ -94,6 +104,7 @@ class RewindBucket(AdminRequest[RewindPage], frozen=True):
     is_one_key: bool = False
     only_adds: bool = False
     needs_snapshot: bool = False
+    accepts_gaps: bool = False
 
 
 class DeletedVersions(AdminResponse, frozen=True):

@@ -264,6 +264,7 @@ def test_a_migrated_version_counts_from_its_arrival_also_after_a_crash(node):
 def test_a_rewind_that_is_killed_halfway_can_be_repeated(node, tmp_path, victim):
     keys = [f"{number:04}" for number in range(600)]  # two pages
     create(node, victim, dict.fromkeys(keys, b"old"))
+    before_ms = send_request(node.state, PlanRewind(victim, ago_seconds=0)).to_ms
     command = ("bucket", "rewind", victim, mark(), "--yes", "--state", str(node.state))
     write(node, victim, dict.fromkeys(keys, b"new"))
     output = tmp_path / "output"
@@ -277,9 +278,18 @@ def test_a_rewind_that_is_killed_halfway_can_be_repeated(node, tmp_path, victim)
         process.kill()
     assert count_versions(node, victim) < 1800
     _, *continuation = shlex.split(re.search("continue with.*\n(.*)", output.read_text())[1])
+    if victim == "node":  # a crash may have kept deletions out of the history
+        versions = count_versions(node, victim)
+        refused = run_forked([*continuation, "--yes"], os.environ)
+        assert refused.returncode == exits.FAILED
+        assert "--accept-gaps" in refused.stderr
+        plan = send_request(node.state, PlanRewind(victim, to_ms=before_ms))
+        with pytest.raises(AdminError, match="has a gap"):
+            send_request(node.state, RewindBucket(victim, before_ms, plan.planned))
+        assert count_versions(node, victim) == versions
+        continuation.append("--accept-gaps")
     done = run_forked([*continuation, "--yes"], os.environ)
-    # A crash may have kept deletions out of the history, so the result cannot be vouched for.
-    assert done.returncode == (exits.FAILED if victim == "node" else exits.OK)
+    assert done.returncode == exits.OK
     assert ("has a gap" in done.stdout) == (victim == "node")
     assert contents(node, victim) == dict.fromkeys(keys, b"old")
     assert count_versions(node, victim) == 1800

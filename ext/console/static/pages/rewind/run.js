@@ -7,6 +7,7 @@ import { loadFromTab, storeInTab } from "../../lib/storage.js";
 import { formatPreciseTime, withLocalTimes } from "../../lib/times.js";
 import { beginUnfinished, endUnfinished } from "../../lib/unfinished.js";
 import { formDialog, messageDialog } from "../../ui/dialog.js";
+import { checkbox } from "../../ui/form.js";
 import { keyLabel, keyText } from "../objects/names.js";
 import {
   askForPlan,
@@ -92,7 +93,13 @@ async function confirmAndRun(rewind, tally, hint) {
   const wayOn =
     "To continue or undo it, open the bucket in this tab of the browser, and choose Rewind.";
   let [after, hasBegun] = ["", false];
-  async function action(_, signal) {
+  const consent = checkbox("Go on, although an object may get a wrong state", {
+    name: "accepts_gaps",
+    hint: "Otherwise, rewind to a snapshot, or bring back a node that is away.",
+    required: true,
+  });
+  async function action(values, signal) {
+    request.accepts_gaps = Boolean(values.accepts_gaps);
     hasBegun = true;
     remember(rewind, { isFinished: false });
     beginUnfinished(`The ${noun} of ${keyLabel(placeOf(goal))} has stopped halfway. ${wayOn}`);
@@ -115,6 +122,7 @@ async function confirmAndRun(rewind, tally, hint) {
       h("p", tally.describe("This restores", "deletes")),
       changeList(goal, tally),
       doubts(goal, tally),
+      tally.gaps.size > 0 && consent,
       h("p", describeUndo(rewind)),
       hint,
       status,
