@@ -11,7 +11,7 @@ import ssl
 import time
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, unquote_plus, urlsplit
 
 import attrs
 import httpcore2
@@ -331,9 +331,12 @@ class RemoteObject:
 
     async def abort_uploads(self) -> None:
         """Aborts the unfinished multipart uploads of the key."""
-        listing = RemoteRequest("GET", self.bucket, query={"uploads": "", "prefix": self.key})
-        for upload in (await self.server.document(listing)).all("Upload"):
-            if upload.child("Key").text == self.key and (upload_id := upload.get("UploadId")):
+        query = {"uploads": "", "encoding-type": "url", "prefix": self.key}
+        page = await self.server.document(RemoteRequest("GET", self.bucket, query=query))
+        for upload in page.all("Upload"):
+            if listed_key(page, upload, "Key") == self.key and (
+                upload_id := upload.get("UploadId")
+            ):
                 await RemoteUpload(self, upload_id).abort()
 
 
@@ -447,3 +450,9 @@ class _Body:
         if not piece:
             raise StopAsyncIteration
         return piece
+
+
+def listed_key(page: Element, parent: Element, name: str) -> str:
+    """Returns the key in a child of `parent`, decoded as the page of the listing says. Raises ValueError."""
+    text = parent.child(name).text
+    return unquote_plus(text, errors="strict") if page.get("EncodingType") == "url" else text

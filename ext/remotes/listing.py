@@ -4,7 +4,6 @@ from collections import deque
 from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
-from urllib.parse import unquote_plus
 
 import attrs
 import msgspec
@@ -21,7 +20,7 @@ from s3.objects.imports import (
 )
 from s3.protocol.dates import parse_date
 from s3.protocol.xml import Element
-from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
+from s3.remote import RemoteError, RemoteRequest, RemoteS3, listed_key, with_retries
 
 _FULL_PAGE = 1000  # entries
 
@@ -149,7 +148,7 @@ class KeyListing:
         last_key = ""
         for entry in page.children:
             if entry.name in {"Version", "DeleteMarker", "Contents"}:
-                last_key = _key_of(page, entry, "Key")
+                last_key = listed_key(page, entry, "Key")
                 if not last_key:  # a request for it would address the bucket
                     raise ValueError("a key is empty")
                 is_latest = {"true": True, "false": False}.get(entry.get("IsLatest") or "")
@@ -172,7 +171,7 @@ class KeyListing:
         if not self._has_versions:
             token = page.get("NextContinuationToken")
             return {"continuation-token": token} if token else {"marker": last_key}
-        position = {"key-marker": _key_of(page, page, "NextKeyMarker")}
+        position = {"key-marker": listed_key(page, page, "NextKeyMarker")}
         if version_id := page.get("NextVersionIdMarker"):
             position["version-id-marker"] = version_id
         return position
@@ -222,11 +221,6 @@ async def list_key(
         message = "it shows several current versions or none, or one id for two versions"
         raise RemoteError(server.url, 200, "ContradictoryListing", message)
     return first.versions
-
-
-def _key_of(page: Element, parent: Element, name: str) -> str:
-    text = parent.child(name).text
-    return unquote_plus(text, errors="strict") if page.get("EncodingType") == "url" else text
 
 
 def _version_of(entry: Element) -> ListedVersion:
