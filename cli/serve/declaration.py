@@ -92,7 +92,9 @@ class DeclarationApplier:
                 await self._is_due.wait()
                 continue
             # The delays so far add up to about `delay`. The other nodes may still be starting.
-            is_lasting = status not in _TRANSIENT_STATUSES or 2 * delay > _FIRST_SECONDS
+            # A first attempt may also have lost a race against another node with the same file.
+            is_confirmed = status not in _TRANSIENT_STATUSES and delay > _FIRST_DELAY_SECONDS
+            is_lasting = is_confirmed or 2 * delay > _FIRST_SECONDS
             if reason != last_reason and is_lasting:
                 self._note(self._name, reason)
                 self._emit(DeclarationRefused(self._name, reason))
