@@ -262,3 +262,25 @@ def test_a_plan_names_all_changes_and_a_reload_says_where_it_has_stopped(console
     page.reload()
     expect(page.locator(".shell h1")).to_be_visible()
     expect(page.locator(".toast")).to_have_count(0)
+
+
+def test_a_rewind_over_a_gap_in_the_history_needs_consent(console, page, node):
+    to = fill_versioned(node, "gaps", {"key": b"old"})
+    fill_bucket(node, "gaps", {"key": b"new"})
+    page.goto("about:blank")  # or its requests would fail meanwhile
+    node.kill()
+    node.start()
+    page.context.clear_cookies()
+    console.sign_in(node)
+    console.visit("/objects/gaps")
+    rewind_open_directory(console, to)
+    submit(console, "Show the plan")
+    consent = page.get_by_label("Go on, although")
+    expect(consent).not_to_be_checked()
+    page.get_by_role("dialog").get_by_role("button", name="Rewind").click()
+    expect(consent).to_be_focused()
+    assert contents(node, "gaps") == {"key": b"new"}
+    consent.check()
+    submit(console, "Rewind")
+    expect(page.get_by_role("dialog")).to_contain_text("Restored 1 object")
+    assert contents(node, "gaps") == {"key": b"old"}
