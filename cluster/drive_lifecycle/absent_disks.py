@@ -43,7 +43,7 @@ def note_mount(spare: SpareRecord, drive: Path) -> None:
     if depth is None or find_mount(mounts, volume.resolve()) in lasting:
         if is_visible(note):
             note.unlink()
-    elif depth != _read_note(note):
+    elif not _has_note(note, depth):
         create_directory(note.parent, 0o700)
         write_private(note, msgspec.json.encode(depth))
 
@@ -93,8 +93,24 @@ def _locate_note(spare: SpareRecord, volume: Path) -> Path:
     return spare.locate_sibling(volume) / _NOTE_FILE
 
 
+def _has_note(note: Path, depth: MountDepth) -> bool:
+    """Returns whether the note says this. One that cannot be read does not."""
+    with suppress(ConfigError):
+        return _read_note(note) == depth
+    return False
+
+
 def _read_note(note: Path) -> MountDepth | None:
-    """Returns None if there is no note, or if the home directory is another user's. Raises OSError."""
-    with suppress(FileNotFoundError, NotADirectoryError, PermissionError, msgspec.DecodeError):
+    """Returns None if there is no note, or if the home directory is another user's. Raises ConfigError or OSError."""
+    try:
         return msgspec.json.decode(note.read_bytes(), type=MountDepth)
-    return None
+    except FileNotFoundError, NotADirectoryError:
+        return None
+    except (PermissionError, msgspec.DecodeError) as error:
+        nearest = next(path for path in (note, *note.parents) if is_visible(path))
+        if nearest != note and nearest.stat().st_uid != os.geteuid():
+            return None
+        raise ConfigError(
+            f"this directory may have held a store on a disk that is not mounted, but {note} cannot be read "
+            f"({error}): mount the disk. To form a new, empty store, first remove that file"
+        ) from error

@@ -245,6 +245,11 @@ def _check_may_form(
         return
     store = f"cluster {record.cluster.hex()[:8]}" if record is not None else "a store"
     missing = ", ".join(_describe(directory) for directory in inspected)
+    if any(directory.content is DirectoryContent.DAMAGED for directory in inspected):
+        raise ConfigError(
+            f"no drives found: {missing}. They may hold the data of {store}: check their disks and permissions, and "
+            "make them readable for this user. If a disk has failed for good, put an empty one in its place"
+        )
     recorded_paths = {str(path) for path in record.drives.values()} if record is not None else set()
     elsewhere = sorted(recorded_paths - {str(directory.path) for directory in inspected})
     former_location = f" (its drives were at {', '.join(elsewhere)})" if elsewhere else ""

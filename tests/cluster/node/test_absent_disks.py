@@ -34,3 +34,13 @@ def test_a_disk_that_the_machine_lists_must_be_mounted(tmp_path, line, drive, st
             refuse_absent_disks(spare, tmp_path / state, fstab)
     else:
         refuse_absent_disks(spare, tmp_path / state, fstab)
+
+
+def test_a_damaged_note_is_not_taken_for_none(tmp_path):
+    drive = tmp_path / "drive"
+    spare = SpareRecord.locate([drive], {"XDG_STATE_HOME": str(tmp_path / "home")})
+    note = spare.locate_sibling(drive) / "mount-depth"
+    note.parent.mkdir(parents=True)
+    note.write_bytes(bytes(8))
+    with pytest.raises(ConfigError, match="may have held a store"):
+        refuse_absent_disks(spare, tmp_path / "state", tmp_path / "fstab")
