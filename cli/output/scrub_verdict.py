@@ -52,12 +52,15 @@ def print_verdict(verdict: ScrubVerdict, drive: str) -> None:
         table(("bucket", "key", "version"), rows)
     for gap in verdict.gaps:
         print_warning(gap)
-    outcome = _OUTCOMES[verdict.outcome]
+    paragraph(f"verdict: {_describe_outcome(verdict, drive)}")
+
+
+def _describe_outcome(verdict: ScrubVerdict, drive: str) -> str:
     if drive and verdict.outcome == "intact":
-        outcome = f"no damage remains on drive {drive}; the others were not verified"
+        return f"no damage remains on drive {drive}; the others were not verified"
     if verdict.unreadable and verdict.outcome == "incomplete":
-        outcome = "no loss is proven, but SOME DATA IS UNREADABLE NOW, while drives are absent"
-    paragraph(f"verdict: {outcome}")
+        return "no loss is proven, but SOME DATA IS UNREADABLE NOW, while drives are absent"
+    return _OUTCOMES[verdict.outcome]
 
 
 def _count_repairs(verdict: ScrubVerdict) -> str:

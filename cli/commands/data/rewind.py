@@ -118,20 +118,7 @@ def bucket_rewind(
     first = call_node(state, _with_time(query, to) if to else query)
     if to:
         query = replace(query, to_ms=first.to_ms)
-    paragraph(_describe_goal(query, first))
-    plan = _Tally(None if dry_run else _SHOWN_CHANGES)
-    page = first.page
-    plan.add(page)
-    while page.after is not None:
-        page = call_node(state, replace(query, after=page.after)).page
-        plan.add(page)
-    if plan.changes > _SHOWN_CHANGES and not dry_run:
-        print("  and more, which --dry-run lists")
-    if prefix and not (plan.actions or plan.unchanged):
-        fail(f"no key of bucket {name} begins with {prefix!r}: check the prefix", exits.FAILED)
-    paragraph(f"Plan: {plan.describe('restore', 'delete')}.")
-    for note in first.notes:
-        paragraph(note)
+    plan = _show_plan(state, query, first, dry_run=dry_run)
     if plan.gaps and not accepts_gaps:
         paragraph("Nothing was changed.")
         fail(api.explain_gaps(sorted(plan.gaps)), exits.FAILED)
@@ -154,6 +141,30 @@ def bucket_rewind(
     done = _run_rewind(state, request, plan.actions.total() + plan.unchanged)
     paragraph(f"Done: {done.describe('restored', 'deleted')}.")
     _fail_for_problems(done, "could not be returned to that time")
+
+
+def _show_plan(
+    state: Path | None, query: api.PlanRewind, first: api.RewindPlan, *, dry_run: bool
+) -> _Tally:
+    """Prints all pages of a plan, and returns their sums. It ends the command if the prefix has no keys."""
+    paragraph(_describe_goal(query, first))
+    plan = _Tally(None if dry_run else _SHOWN_CHANGES)
+    page = first.page
+    plan.add(page)
+    while page.after is not None:
+        page = call_node(state, replace(query, after=page.after)).page
+        plan.add(page)
+    if plan.changes > _SHOWN_CHANGES and not dry_run:
+        print("  and more, which --dry-run lists")
+    if query.prefix and not (plan.actions or plan.unchanged):
+        fail(
+            f"no key of bucket {query.bucket} begins with {query.prefix!r}: check the prefix",
+            exits.FAILED,
+        )
+    paragraph(f"Plan: {plan.describe('restore', 'delete')}.")
+    for note in first.notes:
+        paragraph(note)
+    return plan
 
 
 def _run_rewind(state: Path | None, request: api.RewindBucket, total: int) -> _Tally:

@@ -33,10 +33,7 @@ async def _get_verdict(context: AdminContext, request: api.GetScrubVerdict) -> a
     core = context.node.core
     drives = await drives_in_use(context.node)
     has_absent_drives = any(drive.scrub.progress is None for drive in drives)
-    if request.drive:
-        drives = [drive for drive in drives if drive.drive == request.drive]
-        if not drives:
-            raise NotFoundError("drive", request.drive)
+    drives = _select_drives(drives, request.drive)
     scrubs = [drive.scrub for drive in drives]
     begun_ms = min((scrub.begun_ms for scrub in scrubs if scrub.begun_ms), default=None)
     tiers = [] if request.drive else await describe_tier_scrubs(core)
@@ -55,10 +52,8 @@ async def _get_verdict(context: AdminContext, request: api.GetScrubVerdict) -> a
         )
     if not request.drive:
         gaps += _list_tier_gaps(tiers, report)
-    is_scrubbing_drives = any(scrub.progress is not None and scrub.progress < 1 for scrub in scrubs)
-    is_scrubbing_tiers = any(tier.is_running and not tier.problem for tier in tiers or ())
     outcome: api.ScrubOutcome = "incomplete" if gaps else "intact"
-    if is_scrubbing_drives or is_scrubbing_tiers:
+    if _is_scrubbing(drives, tiers or ()):
         outcome = "scrubbing"
     elif is_repairing:
         outcome = "repairing"
@@ -78,6 +73,20 @@ async def _get_verdict(context: AdminContext, request: api.GetScrubVerdict) -> a
         gaps=gaps,
         unreadable=unreadable,
     )
+
+
+def _select_drives(drives: list[DriveInfo], only: str) -> list[DriveInfo]:
+    """Returns the drive with the id `only`, or all if that is empty. Raises NotFoundError."""
+    selected = [drive for drive in drives if only in {"", drive.drive}]
+    if only and not selected:
+        raise NotFoundError("drive", only)
+    return selected
+
+
+def _is_scrubbing(drives: Iterable[DriveInfo], tiers: Iterable[TierScrub]) -> bool:
+    fractions = (drive.scrub.progress for drive in drives)
+    is_scrubbing_drives = any(fraction is not None and fraction < 1 for fraction in fractions)
+    return is_scrubbing_drives or any(tier.is_running and not tier.problem for tier in tiers)
 
 
 def _sum_known(counts: Sequence[int | None]) -> int | None:
