@@ -12,10 +12,10 @@ from cluster.admin.api.rewind import RewindPage, RewoundKey, explain_gaps
 from cluster.base.errors import ClusterError, NotFoundError, PreconditionError, StaleBucketError
 from cluster.base.supervision import run_for_each
 from cluster.objects.model import Absent, Bucket, HeadIs, Precondition, Version
-from ext.rewind.changes import KeyChange
+from ext.rewind.changes import KeyChange, Page
 from ext.rewind.permissions import authorize_change
 from ext.rewind.restoring import Restoration
-from ext.rewind.targets import Page, Target, find_object
+from ext.rewind.targets import Target, find_object
 from s3.errors import S3Error
 from s3.objects.causes import CauseName, caused_by
 from s3.objects.deletions import KeyDeleted
