@@ -4,6 +4,7 @@ The command opens the source, which is an S3 server or the volume of a stopped M
 """
 
 import os
+import shlex
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -31,6 +32,21 @@ if TYPE_CHECKING:
 
 _READABLE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
+TRUST = click.option(
+    "--trust",
+    type=_READABLE,
+    multiple=True,
+    help="A PEM file with certificate authorities to trust, besides those of the system.",
+)
+PARALLEL = click.option(
+    "--parallel",
+    type=click.IntRange(1, 256),
+    default=16,
+    show_default=True,
+    help="The number of transfers at once.",
+)
+_KEPT_RUNS = 10
+_KEPT_DAYS = 30
 
 
 @click.command("migrate")
@@ -62,39 +78,39 @@ _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
     type=_READABLE,
     help="A file with its secret key (or the secret key in STORECTL_SECRET_KEY).",
 )
-@click.option(
-    "--trust",
-    type=_READABLE,
-    multiple=True,
-    help="A PEM file with certificate authorities to trust, besides those of the system.",
-)
-@click.option(
-    "--parallel",
-    type=click.IntRange(1, 256),
-    default=16,
-    show_default=True,
-    help="The number of transfers at once.",
-)
+@TRUST
+@PARALLEL
 @click.option(
     "--delete",
     "deletes",
     is_flag=True,
     help="Make TARGET equal to SOURCE: delete the versions and settings that only TARGET has, report such buckets, "
-    "and overwrite tags, legal holds, settings and identities that differ. Never use this after the cut-over.",
+    "and overwrite tags, legal holds, settings and identities that differ. It is refused once clients have changed "
+    "the objects in TARGET.",
 )
 @click.option(
     "--accept-source",
     "accepts_source",
     is_flag=True,
-    help="Let --delete go on although a bucket of SOURCE is not the one that was copied before, as after a "
-    "restore. TARGET remembers the new one, so never put this into a regular job.",
+    help="Let SOURCE prevail although it is not the one that was copied before, as after a restore, or although "
+    "clients have changed TARGET since. TARGET remembers that, so never put this into a regular job.",
 )
 @click.option(
     "--whole-store",
     "is_whole_store",
     is_flag=True,
-    help="Back up or restore a storectl store: the buckets of all accounts, and all identities with their secrets. "
-    "This needs --delete, and the root keys of both stores.",
+    help="Back up a storectl store: the buckets of all accounts, and all identities with their secrets. TARGET keeps "
+    "each run as a snapshot. This needs --delete, and the root keys of both stores.",
+)
+@click.option(
+    "--keep-runs",
+    type=click.IntRange(1, 250),
+    help=f"With --whole-store, how many of the last runs stay.  [default: {_KEPT_RUNS}]",
+)
+@click.option(
+    "--keep-days",
+    type=click.IntRange(0, 400),
+    help=f"With --whole-store, for how many days the first run stays, too.  [default: {_KEPT_DAYS}]",
 )
 @click.option(
     "--skip-connections",
@@ -148,6 +164,8 @@ def migrate_command(
     state: Path | None,
     is_whole_store: bool,
     skips_connections: bool,
+    keep_runs: int | None,
+    keep_days: int | None,
     as_json: bool,
     **options: Any,
 ) -> None:
@@ -165,8 +183,7 @@ def migrate_command(
     BUCKET, their users, keys, groups, policies and quotas are carried over, too, which needs --state, --endpoint or
     --profile for TARGET.
 
-    With --whole-store, the command backs up a store to a second one. With the sides exchanged, it restores it, or
-    only each BUCKET.
+    With --whole-store, the command backs up a store to a second one, from which `storectl restore` brings it back.
 
     If TARGET has imported MinIO in place, the command refuses to copy identities, and the buckets of that import.
 
@@ -179,20 +196,17 @@ def migrate_command(
     from cli.migrate.imported_target import refuse_merge  # noqa: PLC0415
     from cli.migrate.report import MigrationReport  # noqa: PLC0415
     from cli.migrate.server import ServerSource  # noqa: PLC0415
+    from cli.migrate.store.direction import plan_whole_copy  # noqa: PLC0415
+    from cli.migrate.store.runs import Retention  # noqa: PLC0415
     from cli.minio.volume_reader.identities import read_identities  # noqa: PLC0415
     from cli.minio.volume_reader.source import VolumeSource  # noqa: PLC0415
 
-    if options["accepts_source"] and not options["deletes"]:
-        fail("--accept-source needs --delete", exits.USAGE)
-    if skips_connections and not is_whole_store:
-        fail("--skip-connections needs --whole-store", exits.USAGE)
-    if is_whole_store and not options["deletes"]:
-        fail(
-            "--whole-store needs --delete, because it removes what SOURCE has revoked", exits.USAGE
-        )
-    if is_whole_store and (iam_export or _names_directories(source)):
-        fail("--whole-store takes two URLs, and no --iam-export", exits.USAGE)
-    target = _url(target)
+    if is_whole_store:
+        has_files = bool(iam_export) or _names_directories(source)
+        _check_whole_store(source, target, buckets, deletes=options["deletes"], has_files=has_files)
+    elif skips_connections or (keep_runs, keep_days) != (None, None):
+        fail("--skip-connections, --keep-runs and --keep-days need --whole-store", exits.USAGE)
+    target = parse_url(target)
     report = MigrationReport(findings, version_ids)
     volume = _open_volume(source) if _names_directories(source) else None
     store: MigrationSource
@@ -219,10 +233,33 @@ def migrate_command(
     work = partial(run.migrate_store, migration, buckets, minio)
     if is_whole_store:
         assert remote is not None
-        work = partial(
-            run.copy_whole_store, migration, remote, buckets, skips_connections=skips_connections
+        retention = Retention(
+            keep_runs or _KEPT_RUNS, _KEPT_DAYS if keep_days is None else keep_days
         )
+        plan = partial(
+            plan_whole_copy, migration, remote, retention, skips_connections=skips_connections
+        )
+        work = partial(run.copy_between_stores, migration, plan)
     run.run_migration(migration, work, as_json=as_json)
+
+
+def _check_whole_store(
+    source: str, target: str, buckets: Sequence[str], *, deletes: bool, has_files: bool
+) -> None:
+    """Ends the command unless its arguments fit --whole-store."""
+    if buckets:
+        commands = (shlex.join(["storectl", "restore", source, target, name]) for name in buckets)
+        fail(
+            "--whole-store copies all buckets. To restore one, use the keys of the job as they are, and run: "
+            f"{'; '.join(commands)}",
+            exits.USAGE,
+        )
+    if not deletes:
+        fail(
+            "--whole-store needs --delete, because it removes what SOURCE has revoked", exits.USAGE
+        )
+    if has_files:
+        fail("--whole-store takes two URLs, and no --iam-export", exits.USAGE)
 
 
 def _names_directories(source: str) -> bool:
@@ -250,7 +287,7 @@ def _open_source(
     from cli.migrate.run import open_server  # noqa: PLC0415
     from s3.proxy import proxy_of_environment  # noqa: PLC0415
 
-    url = _url(source)
+    url = parse_url(source)
     if url == target_url:
         fail("SOURCE and TARGET are the same server", exits.USAGE)
     if not access_key:
@@ -265,7 +302,8 @@ def _open_source(
     return server
 
 
-def _url(text: str) -> str:
+def parse_url(text: str) -> str:
+    """Returns a URL in its normal form. Ends the command if the text is none."""
     try:
         return normalize_url(text)
     except ConfigError as error:

@@ -214,6 +214,7 @@ class DelegatedS3:
             ldap=identity.ldap,
             parent_key=identity.parent_key,
             actor=None if is_root else identity,
+            stands_for_root_key=identity.is_root_key,
         )
 
     async def _find_account(self, call: S3Call, identity: Identity) -> tuple[str, str]:

@@ -131,7 +131,7 @@ class RemoteS3:
     session_token: str = attrs.field(default="", repr=False)
     proxy: HttpProxy | None = None
     user_agent: bytes = OWN_USER_AGENT
-    owners: Mapping[str, str] = _NO_VALUES
+    owners: dict[str, str] = attrs.field(factory=dict)
     is_storectl: bool = attrs.field(init=False, default=False)
     _idle: list[RemoteConnection] = attrs.field(init=False, factory=list)
 

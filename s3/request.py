@@ -46,10 +46,21 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     role: str = ""  # of a session that has assumed one; `user` is then "role:NAME:SESSION"
     actor: Identity | None = None  # the caller of another account who acts as this root user
     is_every_owner: bool = False  # the root key, which counts as the owner of all objects, too
+    stands_for_root_key: bool = (
+        False  # the root key acts as this account through the admin interface
+    )
 
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "owner_id", self.owner_id or self.owner)
         msgspec.structs.force_setattr(self, "user_id", self.user_id or self.user)
+
+    @property
+    def is_root_key(self) -> bool:
+        """Whether it is the root key pair of the store or an unrestricted session of that, as whichever account."""
+        if self.is_every_owner or self.stands_for_root_key:
+            return True
+        is_root = self.owner_id == DEFAULT_ACCOUNT and not (self.user or self.grants.limits)
+        return is_root and self.actor is None
 
     @property
     def arn(self) -> str:

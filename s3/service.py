@@ -37,6 +37,7 @@ from s3.http.health import HEALTH_PREFIX, Health, answer_health
 from s3.http.rate_limits import RateLimits
 from s3.objects.imports import ACTS_AS
 from s3.operations import S3_OPERATIONS, S3Operation
+from s3.ops.provenance import note_first_use
 from s3.protocol.error_mapping import subject_of, translate
 from s3.protocol.messages import (
     NO_BODY,
@@ -83,6 +84,7 @@ _SECONDS_FOR_CORS = 5
 _ACTS_AS = ACTS_AS.encode()
 _DATA_OPERATIONS = frozenset({"PutObject", "UploadPart"})
 # In a dialect, these may be signed for any region, as on MinIO. Clients send them before they know the right one.
+_READING = frozenset({"GET", "HEAD", "OPTIONS"})
 _REGIONLESS_OPERATIONS = frozenset({"ListBuckets", "GetBucketLocation"})
 # Answers a request that is not meant for S3. It fills in the trace, and may raise the errors of an S3 operation.
 ClaimedPath = Callable[[RequestHead, RequestBody, RequestTrace], Awaitable[Response]]
@@ -474,6 +476,10 @@ class S3Service:
                 trace.is_counted = True
             if context.dialect and route.key and route.key.startswith(b"/"):
                 await require_reachable_key(context.dialect, route, context.objects, access.bucket)
+            if request.head.method not in _READING and (
+                route.key or operation.name == "DeleteObjects"
+            ):
+                await note_first_use(context, request)
             return await self._call_handler(handler, operation.name, request.head, trace.memory)
         except ClusterError as error:
             if access.must_conceal(error, request.target):

@@ -4,16 +4,16 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
-import attrs
 import trio
+from msgspec.structs import replace
 
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.cross_check import MAX_DISORDER
 from cli.migrate.identification import identify_source, save_provenance
 from cli.migrate.keys import list_copies, migrate_key
-from cli.migrate.report import Finding, MigrationReport
+from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
-from cli.migrate.settings import copy_settings, prepare_bucket, prepare_migration
+from cli.migrate.settings import copy_settings, prepare_migration
 from cli.migrate.source import SourceListing
 from cluster.base.supervision import run_together
 from ext.remotes.listing import KeyListing, ListedKey, ListedVersion
@@ -29,9 +29,9 @@ _OTHER_SOURCE = (
 )
 _OF_BACKUP = (
     "This bucket is part of a backup, and was not copied, because it would lose its lifecycle rules, its ACLs and its "
-    "quota. To restore it, name it together with --whole-store --delete, and use the root keys."
+    "quota. Use `storectl restore`."
 )
-SURPLUS_BUCKET = (
+_SURPLUS_BUCKET = (
     "Only the target has this bucket, and --delete leaves it alone. If it was deleted from the source, delete it from "
     "the target with its objects. Otherwise, restore it, or name the buckets to copy."
 )
@@ -89,6 +89,9 @@ async def migrate_bucket(
             await prepare(bucket)
             await save_provenance(bucket)
             await _migrate_keys(bucket, first, originals)
+            if bucket.provenance is not None and not run.is_whole_store:
+                copied_ms = max(bucket.newest_ms, bucket.provenance.copied_ms or 0)
+                bucket.provenance = replace(bucket.provenance, copied_ms=copied_ms)
             await finish(bucket)
             await save_provenance(bucket)
         else:
@@ -100,21 +103,6 @@ async def migrate_bucket(
             Finding(is_loss=True, reason=f"This bucket is incomplete. {error}", bucket=name)
         )
     run.report.counts.buckets += 1
-
-
-async def has_equal_versions(run: Migration, name: str) -> bool:
-    """Compares the listings of a bucket, and changes nothing. Raises RemoteError if a server cannot be reached."""
-
-    async def skip(_: BucketMigration) -> None:
-        pass
-
-    report = MigrationReport()
-    trial = attrs.evolve(
-        run, report=report, is_dry_run=True, is_quick=True, verifies=False, deletes=False
-    )
-    await migrate_bucket(trial, name, prepare_bucket, skip)
-    missing = report.counts.copied_versions + report.counts.copied_markers
-    return report.is_complete and not missing
 
 
 async def report_surplus_buckets(run: Migration, originals: Sequence[str]) -> None:
@@ -131,7 +119,7 @@ async def report_surplus_buckets(run: Migration, originals: Sequence[str]) -> No
         run.report.add(Finding(is_loss=False, reason=reason, subject="the list of buckets"))
         return
     for name in sorted(set(copies).difference(originals)):
-        run.report.add(Finding(is_loss=True, reason=SURPLUS_BUCKET, bucket=name))
+        run.report.add(Finding(is_loss=True, reason=_SURPLUS_BUCKET, bucket=name))
 
 
 async def _migrate_keys(
@@ -176,6 +164,8 @@ async def _merge_listings(
         if not key_copies and original.key <= highest_key:
             key_copies = await list_copies(bucket, original.key)
         highest_key = max(highest_key, original.key)
+        for version in original.versions[-1:]:
+            bucket.newest_ms = max(bucket.newest_ms, version.mtime_ms)
         await jobs.send((original.key, original.versions, key_copies))
         original = await originals.next()
     for key, key_copies in passed.items():

@@ -18,14 +18,16 @@ class Migration:
 
     Attributes:
         parallel: How many keys are handled at once, and how many bodies are in transit at once.
-        deletes: What the source does not have is deleted from the target. A restore that is resumed only adds.
-        accepts_source: The operator confirms source buckets that are not those which were copied before.
+        deletes: What the source does not have is deleted from the target.
+        accepts_source: The operator lets the source prevail, although it is not the one that was copied before, or
+            although clients have changed the target.
         is_whole_store: The run is a backup or a restore, which also copies what S3 cannot express.
         is_quick: Versions that the target already has are not examined.
         verifies: The data of all versions is read from both sides and compared.
         is_dry_run: Nothing is changed.
         shares_targets: The target has the notification targets of the source, under the same names.
         is_from_minio: The source is MinIO, where ACLs have no effect and policies have another meaning.
+        no_destruction: Why no version of the target may be deleted, replaced or changed, or "" if that is allowed.
         lift_quotas: Removes the quotas that apply to a bucket of the target, if the run sets them again at its end.
     """
 
@@ -41,6 +43,7 @@ class Migration:
     is_dry_run: bool = False
     shares_targets: bool = False
     is_from_minio: bool = False
+    no_destruction: str = ""
     lift_quotas: Callable[[str], Awaitable[None]] | None = None
     transfers: trio.Semaphore = attrs.field(
         init=False,
@@ -58,6 +61,7 @@ class BucketMigration:
         takes_ids: It keeps versions, and lets them keep the id "null" or a UUID.
         has_acls: The objects of the source may have ACLs, which this run does not copy.
         has_lock: The source bucket has Object Lock.
+        copies_locks: A copy gets the retention and the legal hold of its original.
         has_order_keys: The source is a storectl cluster, so its version ids can be kept.
         has_gaps: The listing of the source has left something out, so what only the target has may be its copy.
         has_failed_keys: The target lacks something of a key.
@@ -67,6 +71,8 @@ class BucketMigration:
         target_headers: The target's response to HeadBucket, unless it `is_new`.
         provenance: The record that the target should have, or None if its versions are of unknown origin.
         stored_provenance: The record that it has.
+        use: What that record said of the clients of the target, unless the run may disregard them.
+        newest_ms: The date of the newest version that the listing of the source has shown so far.
         lift_encryption: Removes the target's default encryption, if the run sets that again after the versions.
     """
 
@@ -77,6 +83,7 @@ class BucketMigration:
     takes_ids: bool = False
     has_acls: bool = False
     has_lock: bool = False
+    copies_locks: bool = True
     has_order_keys: bool = False
     has_gaps: bool = False
     has_failed_keys: bool = False
@@ -86,6 +93,8 @@ class BucketMigration:
     target_headers: Mapping[str, str] = attrs.field(factory=dict)
     provenance: Provenance | None = None
     stored_provenance: Provenance | None = None
+    use: Provenance = attrs.field(factory=Provenance)
+    newest_ms: int = 0
     lift_encryption: Callable[[], Awaitable[None]] | None = None
 
     def report(

@@ -24,6 +24,7 @@ from cli.migrate.source import OriginalVersion
 from cluster.base.supervision import run_for_each
 from ext.remotes.listing import ListedVersion
 from s3.bodies.decoding import MAX_PUT_BYTES
+from s3.objects.lock import Lock
 from s3.ops.objects import MAX_PARTS
 from s3.protocol.checksums import ALGORITHMS
 from s3.remote import RemoteError, RemoteObject, RemoteResponse, RemoteUpload, with_retries
@@ -43,7 +44,7 @@ class _ETagMismatchError(Exception):
 
 @attrs.frozen
 class VersionCopy:
-    """The transfer of one version. `conditions` and `identity` are the headers for preconditions and a kept id."""
+    """The transfer of one version. `conditions` has the headers of preconditions, and `identity` its id or time."""
 
     bucket: BucketMigration
     key: str
@@ -161,6 +162,8 @@ class VersionCopy:
 
     async def _describe(self, headers: Mapping[str, str]) -> dict[str, str]:
         attributes = await self.original.attributes(headers, has_lock=self.bucket.has_lock)
+        if not self.bucket.copies_locks:
+            attributes = attrs.evolve(attributes, lock=Lock())
         if self.bucket.lift_encryption and not _is_encrypted(headers):
             await self.bucket.lift_encryption()
         return {**import_headers(self.version, attributes), **self.identity}

@@ -1,12 +1,15 @@
 """Finds out whether the source is the bucket that earlier runs have copied, and keeps the record of that."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 
-from cli.migrate.context import BucketMigration
+from msgspec.structs import replace
+
+from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.plan import plan_key
 from cli.migrate.provenance import Provenance, judge_source
 from ext.remotes.listing import KeyListing, list_key
+from s3.buckets.provenance import USED
 from s3.objects.imports import CREATED_HEADER, PROVENANCE_HEADER, PROVENANCE_QUERY
 from s3.remote import RemoteError, RemoteRequest, with_retries
 
@@ -16,20 +19,23 @@ async def identify_source(bucket: BucketMigration) -> bool:
     run = bucket.run
     birth = await run.source.birth(bucket.name, is_minio=run.is_from_minio)
     bucket.is_from_backup = birth.is_backup
-    headers = await _head_target(bucket)
+    first = Provenance(birth.created_ms, copied_ms=0)
+    headers = await _head_target(bucket.run, bucket.name)
     if headers is None:
         bucket.is_new = True
-        bucket.provenance = Provenance(birth.created_ms)
+        bucket.provenance = first
         return True
     bucket.target_headers = headers
     recorded = Provenance.parse(headers.get(PROVENANCE_HEADER, ""))
     bucket.provenance = bucket.stored_provenance = recorded
+    if recorded is not None and not (run.accepts_source or run.is_whole_store):
+        bucket.use = recorded
     if recorded is not None and 0 < recorded.created_ms == birth.created_ms:
         bucket.is_known = True
         return True
-    is_empty = await _is_target_empty(bucket)
+    is_empty = await _is_target_empty(run, bucket.name)
     if recorded is None and is_empty:
-        bucket.provenance = Provenance(birth.created_ms)
+        bucket.provenance = first
         return True
     if not run.deletes:
         return True
@@ -43,23 +49,36 @@ async def identify_source(bucket: BucketMigration) -> bool:
     return True
 
 
-async def _head_target(bucket: BucketMigration) -> Mapping[str, str] | None:
+async def list_used_buckets(run: Migration, names: Sequence[str]) -> list[str]:
+    """Returns those buckets in which clients have changed objects since they were copied. Raises RemoteError."""
+    used = []
+    for name in names:
+        try:
+            headers = await _head_target(run, name) or {}
+        except RemoteError as error:
+            if error.is_transient:
+                raise
+            continue  # the migration of the bucket meets the same error
+        if (Provenance.parse(headers.get(PROVENANCE_HEADER, "")) or Provenance()).used_ms:
+            used.append(name)
+    return used
+
+
+async def _head_target(run: Migration, name: str) -> Mapping[str, str] | None:
     """Returns the headers of HeadBucket, or None if the target does not have the bucket."""
     try:
-        headers, _ = await with_retries(
-            partial(bucket.run.target.call, RemoteRequest("HEAD", bucket.name))
-        )
+        headers, _ = await with_retries(partial(run.target.call, RemoteRequest("HEAD", name)))
     except RemoteError as error:
         if error.status == 404:
             return None
         if not error.is_transient:
-            await _is_target_empty(bucket)  # only the response to a GET has the reason
+            await _is_target_empty(run, name)  # only the response to a GET has the reason
         raise
     return headers
 
 
-async def _is_target_empty(bucket: BucketMigration) -> bool:
-    return await KeyListing(bucket.run.target, bucket.name, page_size=2).next() is None
+async def _is_target_empty(run: Migration, name: str) -> bool:
+    return await KeyListing(run.target, name, page_size=2).next() is None
 
 
 async def _shares_a_version(bucket: BucketMigration) -> bool:
@@ -79,12 +98,15 @@ async def save_provenance(bucket: BucketMigration) -> None:
     A target or a key that cannot store it is no error, because a run without a record only destroys less.
     """
     run = bucket.run
-    if run.is_dry_run or bucket.provenance in (None, bucket.stored_provenance):
+    if run.is_dry_run or bucket.provenance is None:
         return
-    assert bucket.provenance is not None
-    request = RemoteRequest(
-        "PUT", bucket.name, query={PROVENANCE_QUERY: bucket.provenance.encode()}
-    )
+    text = bucket.provenance.encode()
+    if run.accepts_source and bucket.stored_provenance and bucket.stored_provenance.used_ms:
+        bucket.provenance = replace(bucket.provenance, used_ms=0)
+        text += f"&{USED}=0"
+    elif bucket.provenance == bucket.stored_provenance:
+        return
+    request = RemoteRequest("PUT", bucket.name, query={PROVENANCE_QUERY: text})
     try:
         await with_retries(partial(run.target.call, request))
     except RemoteError as error:

@@ -20,6 +20,10 @@ from s3.objects.imports import IMPORT_STATUS, MAY_IMPORT, NOTHING_IMPORTED, Impo
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 
 _UNKNOWN = "nothing was copied, because TARGET does not say whether it has imported MinIO in place"
+_NO_STORECTL = (
+    "nothing was copied, because TARGET must be a store that runs this version of storectl. For a copy on another S3 "
+    "server, use restic or rclone"
+)
 _WAYS_OUT = (
     "Copy the objects that you need with an S3 client, such as `mc mirror`, and repeat changes to users and keys with "
     "`mc admin`. Other buckets can be migrated if you name them, and leave out --iam-export. To keep the state of "
@@ -84,4 +88,4 @@ async def _read_status(target: RemoteS3, bucket: str) -> ImportStatus | None:
     try:
         return msgspec.json.decode(body, type=ImportStatus)
     except msgspec.MsgspecError as error:  # other servers list their buckets
-        raise ConfigError(f"{_UNKNOWN}. Name a node that runs this version of storectl") from error
+        raise ConfigError(_NO_STORECTL) from error

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from cli.migrate.acls import report_grants
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
-from cli.migrate.plan import placed_ids, plan_key, portable_id
+from cli.migrate.plan import KeyPlan, placed_ids, plan_key, portable_id
 from cluster.objects.model import NULL
 from ext.remotes.attributes import VersionAttributes, attribute_updates, read_attributes
 from ext.remotes.listing import ListedVersion, list_key
@@ -25,10 +25,16 @@ _SURPLUS = (
     "Only the target has this version. It was deleted from the source after an earlier run, or written to the "
     "target. --delete removes such versions."
 )
-_WRITTEN_MEANWHILE = (
-    "Only the target has this version, which stays, because it may have been written since the restore began. "
-    "--accept-source deletes it."
+_WRITTEN_HERE = (
+    "A client has written this key in the target, so the source does not replace it. If it should, copy it with an S3 "
+    "client."
 )
+_DELETED_HERE = (
+    "The target lacks a version that an earlier run has seen, and clients have changed the bucket since. It may have "
+    "been deleted on purpose, and is not copied again. --accept-source copies all such versions."
+)
+_NOT_IN_BACKUP = "The backup does not have this version, which stays."
+_TO_DELETE = "The source no longer has this version, so it would be deleted."
 _UNDELETABLE = (
     "The source no longer has this version, but the target refuses to delete it. Lift its legal hold or wait for the "
     "end of its retention, or check the policy of the bucket."
@@ -111,6 +117,9 @@ async def _reconcile(
         bucket.report(_UNLISTED, key)
         return
     plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
+    if refusal := _find_refusal(bucket, plan, copies):
+        bucket.report(refusal, key)
+        return
     unreadable: dict[ListedVersion, str] = {}
     if plan.surplus or plan.overtaken:
         unreadable = await _find_unreadable(bucket, key, [*plan.overtaken, *plan.missing])
@@ -121,13 +130,7 @@ async def _reconcile(
         copies, refused = await _delete_surplus(bucket, key, copies)
         plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
     for original, copy in plan.present:
-        if not (run.is_quick or original.is_marker or copy.has_attributes_of(original)):
-            await _update(bucket, key, original, copy)
-        if not run.is_quick:
-            await report_grants(bucket, key, original)
-        await _record(bucket, key, original, copy.version_id)
-        run.report.counts.present_versions += 1
-        run.report.counts.present_bytes += original.size
+        await _examine(bucket, key, original, copy)
     replaced = await _copy_missing(bucket, key, copies, plan.missing)
     for original in plan.overtaken:
         bucket.report(unreadable.get(original, _OVERTAKEN), key, original)
@@ -137,9 +140,36 @@ async def _reconcile(
         if copy in refused:
             bucket.report_surplus(_UNDELETABLE, key, copy, is_loss=True)
         elif copy is not replaced:
-            is_resumed = run.is_whole_store and not run.deletes
-            reason = _WRITTEN_MEANWHILE if is_resumed else _SURPLUS
-            bucket.report_surplus(reason, key, copy, is_loss=is_resumed)
+            reason = _NOT_IN_BACKUP if bucket.is_from_backup else _SURPLUS
+            bucket.report_surplus(reason, key, copy, is_loss=False)
+
+
+async def _examine(
+    bucket: BucketMigration, key: str, original: ListedVersion, copy: ListedVersion
+) -> None:
+    """Brings the attributes of a version up to date that an earlier run has copied, and counts it."""
+    run = bucket.run
+    if not run.is_quick:
+        if not (original.is_marker or copy.has_attributes_of(original)):
+            await _update(bucket, key, original, copy)
+        await report_grants(bucket, key, original)
+    await _record(bucket, key, original, copy.version_id)
+    run.report.counts.present_versions += 1
+    run.report.counts.present_bytes += original.size
+
+
+def _find_refusal(bucket: BucketMigration, plan: KeyPlan, copies: Sequence[ListedVersion]) -> str:
+    """Returns why a key must stay as it is, because the run would destroy or revive something, or else ""."""
+    doomed = list(plan.surplus) if bucket.run.deletes else []
+    if any(map(_is_null_object, plan.missing)):
+        doomed += [copy for copy in copies if _is_null_object(copy)]
+    if doomed and bucket.run.no_destruction:
+        return bucket.run.no_destruction
+    if any(bucket.use.may_have_written(copy.mtime_ms) for copy in doomed):
+        return _WRITTEN_HERE
+    if any(bucket.use.may_have_deleted(original.mtime_ms) for original in plan.missing):
+        return _DELETED_HERE
+    return ""
 
 
 async def _copy_missing(
@@ -249,7 +279,11 @@ async def _update(
     stored = run.source.original(bucket.name, key, original)
     wanted = await stored.attributes(await stored.head(), has_lock=bucket.has_lock)
     actual = await read_attributes(run.target, bucket.name, key, copy)
-    if not wanted.metadata.items() <= actual.metadata.items():
+    has_other_metadata = not wanted.metadata.items() <= actual.metadata.items()
+    if run.no_destruction and (has_other_metadata or wanted.tags != actual.tags):
+        bucket.report(run.no_destruction, key, original)
+        return
+    if has_other_metadata:
         # It was replaced within the second, by the same data. A new copy also has the tags of its original.
         if not bucket.is_versioned and (run.deletes or wanted.tags == actual.tags):
             await _copy(bucket, key, original, copy)
@@ -326,7 +360,9 @@ async def _delete_surplus(
         if is_null_replaced and copy.version_id == NULL:
             continue  # it stays until its successor has arrived
         try:
-            if not run.is_dry_run:
+            if run.is_dry_run:
+                bucket.report_surplus(_TO_DELETE, key, copy, is_loss=False)
+            else:
                 await run.target.call(RemoteRequest("DELETE", bucket.name, key, copy.query))
         except RemoteError as error:
             if error.code != "AccessDenied":

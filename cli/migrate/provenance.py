@@ -8,11 +8,12 @@ from urllib.parse import parse_qsl, urlencode
 
 import msgspec
 
+from s3.buckets.provenance import USED
 from s3.protocol.xml import Element
 
 _CREATED = "created"
-# The field of a Provenance that marks a backup. In hexadecimal, bit n says that lifecycle rule n is paused.
-BACKUP = "backup"
+_COPIED = "copied"
+_SKEW_MS = 2000  # between the clocks of the target's nodes
 
 
 class Provenance(msgspec.Struct, frozen=True):
@@ -21,22 +22,41 @@ class Provenance(msgspec.Struct, frozen=True):
     Attributes:
         created_ms: When the source bucket was created, or 0 if that is unknown.
         settings: The `setting_digest` of each setting as the last run has left it in the target.
+        copied_ms: The date of the newest version that the last run to list the whole source has seen, if known.
+        used_ms: When a client has first changed an object in the target, or 0. Only the target writes this.
     """
 
     created_ms: int = 0
     settings: Mapping[str, str] = {}
+    copied_ms: int | None = None
+    used_ms: int = 0
 
     @classmethod
     def parse(cls, text: str) -> Provenance | None:
         """Returns None if the text is no record."""
         fields = dict(parse_qsl(text))
         created = fields.pop(_CREATED, "")
-        return cls(int(created), fields) if created.isdecimal() else None
+        copied = fields.pop(_COPIED, "")
+        used = fields.pop(USED, "")
+        if not created.isdecimal():
+            return None
+        copied_ms = int(copied) if copied.isdecimal() else None
+        return cls(int(created), fields, copied_ms, int(used) if used.isdecimal() else 0)
 
     def encode(self) -> str:
         """Returns the text of the record."""
         present = sorted(pair for pair in self.settings.items() if pair[1])
-        return urlencode([(_CREATED, self.created_ms), *present])
+        copied = [] if self.copied_ms is None else [(_COPIED, self.copied_ms)]
+        return urlencode([(_CREATED, self.created_ms), *copied, *present])
+
+    def may_have_deleted(self, mtime_ms: int) -> bool:
+        """Returns whether a version of this date may be missing in the target because a client has deleted it."""
+        copied_ms = self.used_ms if self.copied_ms is None else self.copied_ms
+        return self.used_ms > 0 and mtime_ms <= copied_ms
+
+    def may_have_written(self, mtime_ms: int) -> bool:
+        """Returns whether a version of the target with this date may be a client's, and no copy."""
+        return 0 < self.used_ms <= mtime_ms + _SKEW_MS
 
 
 class BucketBirth(msgspec.Struct, frozen=True):

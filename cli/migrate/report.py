@@ -58,6 +58,14 @@ class MigrationCounts(msgspec.Struct):
     identity_changes: int = 0  # to policies, groups, users and keys
     setting_changes: int = 0  # counted only when a whole store is copied
 
+    @property
+    def has_changes(self) -> bool:
+        """Whether anything was copied, changed or deleted."""
+        of_versions = self.copied_versions + self.copied_markers + self.updated_versions
+        return (
+            of_versions + self.deleted_versions + self.identity_changes + self.setting_changes > 0
+        )
+
 
 @attrs.define
 class MigrationReport:
@@ -77,6 +85,10 @@ class MigrationReport:
     def is_complete(self) -> bool:
         """Whether the target lacks nothing."""
         return not any(group.is_loss for group in self.groups.values())
+
+    def count_losses(self) -> int:
+        """Returns the number of findings that are losses."""
+        return sum(group.count for group in self.groups.values() if group.is_loss)
 
     def add(self, finding: Finding) -> None:
         """Records a finding."""

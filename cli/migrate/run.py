@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn, Protocol
 
 import attrs
 import trio
@@ -15,13 +15,14 @@ from cli.client import call_node, describe_silence
 from cli.exits import exit_on_error, fail
 from cli.migrate.buckets import migrate_bucket, report_surplus_buckets
 from cli.migrate.context import Migration
+from cli.migrate.identification import list_used_buckets
 from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.importing import import_identities, import_quotas
 from cli.migrate.output import print_report, show_progress
+from cli.migrate.report import EXAMPLES_KEPT
 from cli.migrate.server import ONE_ACCOUNT, ServerSource
 from cli.migrate.settings import report_unlike_minio
 from cli.migrate.source import MigrationSource
-from cli.migrate.store.copy import plan_store_copy
 from cli.output.console import paragraph, print_json
 from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
@@ -30,6 +31,11 @@ from cluster.state.pem_files import read_authorities
 from s3.remote import RemoteError, RemoteS3
 
 _RESUME = "Run the same command again to continue."
+_IN_USE = (
+    "nothing was changed, because clients have written to or deleted from the copies of these buckets, and --delete "
+    "would undo that: {}. Leave --delete out to add only what is new. If those changes were only tests, run the "
+    "command a single time with --accept-source"
+)
 _RENEW = "Run the command again with valid credentials to continue."
 
 
@@ -47,6 +53,18 @@ class Interruption(NamedTuple):
     message: str
     status: int
     has_begun: bool = False  # then it has something to report, and can be resumed
+
+
+class StoreCopy(Protocol):
+    """A backup or a restore that has been planned."""
+
+    @property
+    def names(self) -> Sequence[str]:
+        """The buckets of the source whose size the progress shows."""
+        ...
+
+    async def run(self) -> None:
+        """Copies everything, and reports what fails. Raises RemoteError if a server cannot be reached."""
 
 
 type _Work = Callable[[], Awaitable[Interruption | None]]
@@ -72,14 +90,21 @@ def open_server(url: str, access_key: str, secret: str, authorities: Sequence[Pa
 
 
 def run_migration(run: Migration, work: _Work, *, as_json: bool) -> NoReturn:
-    """Runs `migrate_store` or `copy_whole_store`. Then prints the report, and ends the command."""
+    """Runs `migrate_store` or `copy_between_stores`. Then prints the report, and ends the command."""
     interruption = _run_to_end(work)
     if interruption is not None and not interruption.has_begun:
         fail(interruption.message, interruption.status)
     is_complete = run.report.is_complete and interruption is None
+    is_left = run.is_dry_run and run.report.counts.has_changes
     if as_json:
         groups = list(run.report.groups.values())
-        print_json({"is_complete": is_complete, "counts": run.report.counts, "findings": groups})
+        print_json(
+            {
+                "is_complete": is_complete and not is_left,
+                "counts": run.report.counts,
+                "findings": groups,
+            }
+        )
     else:
         print_report(run.report, is_dry_run=run.is_dry_run)
         if is_complete and not run.is_dry_run:
@@ -87,6 +112,8 @@ def run_migration(run: Migration, work: _Work, *, as_json: bool) -> NoReturn:
             paragraph(f"Everything{scope} was carried over.")
     if interruption is not None:
         fail(interruption.message, interruption.status)
+    if is_left and run.verifies:
+        fail("the target is not verified, because it lacks some of the source", exits.FAILED)
     raise SystemExit(exits.OK if is_complete else exits.FAILED)
 
 
@@ -122,8 +149,14 @@ async def migrate_store(
             is_from_minio = minio is not None or await run.source.is_minio(names)
             if not buckets and (unlisted := await run.source.unlisted_buckets(names)):
                 run.report.add(unlisted)
+            if (
+                run.deletes
+                and not run.accepts_source
+                and (used := await list_used_buckets(run, names))
+            ):
+                return Interruption(_IN_USE.format(", ".join(used[:EXAMPLES_KEPT])), exits.FAILED)
         except RemoteError as error:
-            return Interruption(str(error), _exit_status(error))
+            return Interruption(str(error), exit_status_of(error))
         run = attrs.evolve(run, is_from_minio=is_from_minio)
         if is_from_minio:
             report_unlike_minio(run)
@@ -141,15 +174,15 @@ async def migrate_store(
     return interruption
 
 
-async def copy_whole_store(
-    run: Migration, source: RemoteS3, buckets: Sequence[str], *, skips_connections: bool
+async def copy_between_stores(
+    run: Migration, plan: Callable[[], Awaitable[StoreCopy]]
 ) -> Interruption | None:
-    """Copies a store, or restores `buckets`, and fills the report. `source` is the server of `run.source`."""
+    """Plans a backup or a restore, carries it out, and fills the report. `plan` may raise ConfigError."""
     async with aclosing(run.source), aclosing(run.target):
         try:
-            copy = await plan_store_copy(run, source, buckets, skips_connections=skips_connections)
+            copy = await plan()
         except RemoteError as error:
-            return Interruption(str(error), _exit_status(error))
+            return Interruption(str(error), exit_status_of(error))
         except ConfigError as error:
             return Interruption(str(error), exits.FAILED)
         return await _watch(run, copy.names, copy.run, shows_progress=True)
@@ -179,12 +212,17 @@ async def _watch(
         except RemoteError as error:
             problem = str(error).rstrip(".")
             advice = _RENEW if error.status else _RESUME
-            interruption = Interruption(f"{problem}. {advice}", _exit_status(error), has_begun=True)
+            interruption = Interruption(
+                f"{problem}. {advice}", exit_status_of(error), has_begun=True
+            )
+        except ConfigError as error:
+            interruption = Interruption(str(error), exits.FAILED, has_begun=True)
         nursery.cancel_scope.cancel()
     return interruption
 
 
-def _exit_status(error: RemoteError) -> int:
+def exit_status_of(error: RemoteError) -> int:
+    """Returns the exit status for an error that has ended a command."""
     return exits.CONFIG if error.status else exits.UNREACHABLE
 
 

@@ -11,7 +11,7 @@ import msgspec
 from cli.migrate.cross_check import CheckedListing, find_versions
 from cli.migrate.minio.detection import is_minio
 from cli.migrate.plan import portable_id
-from cli.migrate.provenance import BACKUP, BucketBirth, Provenance
+from cli.migrate.provenance import BucketBirth, Provenance
 from cli.migrate.report import Finding
 from cli.migrate.source import MigrationSource, OriginalVersion, SourceListing
 from ext.minio.values import MinioQuota
@@ -24,6 +24,7 @@ from ext.remotes.attributes import (
     tags_of_tagging,
 )
 from ext.remotes.listing import KeyListing, ListedVersion
+from s3.buckets.provenance import BACKUP
 from s3.objects.imports import (
     CREATED_HEADER,
     OTHER_ACCOUNTS,
@@ -60,10 +61,11 @@ class _ListedBucket(NamedTuple):
 
 
 class ServerSource(MigrationSource):
-    """Any S3 server."""
+    """Any S3 server. `snapshots` has, for some buckets, the name under which their versions are read instead."""
 
-    def __init__(self, server: RemoteS3) -> None:
+    def __init__(self, server: RemoteS3, snapshots: Mapping[str, str] = frozendict()) -> None:
         self._server = server
+        self._snapshots = snapshots
         self.access_key = server.access_key
         self._tag_counts = _TagCounts()
         self._creation_dates: dict[str, str] = {}  # from the last ListBuckets
@@ -185,6 +187,8 @@ class ServerSource(MigrationSource):
         headers = await self._head_bucket(bucket)  # it shows whether the server is storectl
         versioning = await self.setting(bucket, "versioning")
         self._listed = _ListedBucket(bucket, headers, versioning)
+        if bucket in self._snapshots:  # only a storectl has them, whose listings agree
+            return KeyListing(self._server, self._snapshots[bucket], wants_digests=True)
         return CheckedListing(self._server, bucket, report, versioning is not None)
 
     async def unchecked_listing(self, bucket: str, /) -> SourceListing:
@@ -193,7 +197,7 @@ class ServerSource(MigrationSource):
 
     async def versions(self, bucket: str, key: str) -> list[ListedVersion]:
         """Lists the key."""
-        return await find_versions(self._server, bucket, key)
+        return await find_versions(self._server, self._snapshots.get(bucket, bucket), key)
 
     async def serves_unlisted(
         self, bucket: str, key: str, copies: Sequence[ListedVersion], /
@@ -213,7 +217,9 @@ class ServerSource(MigrationSource):
 
     def original(self, bucket: str, key: str, version: ListedVersion, /) -> OriginalVersion:
         """Sends no request yet."""
-        return _Original(self._server, bucket, key, version, self._tag_counts)
+        return _Original(
+            self._server, self._snapshots.get(bucket, bucket), key, version, self._tag_counts
+        )
 
     def refusal(self, error: RemoteError) -> str:
         """Recognizes an archived version, and the response to a read without the client's key."""

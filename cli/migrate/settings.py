@@ -3,6 +3,8 @@
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+from msgspec.structs import replace
+
 from cli.migrate.acls import examine_acls
 from cli.migrate.attributes import portable_key_id
 from cli.migrate.context import BucketMigration, Migration
@@ -11,7 +13,7 @@ from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
 from cli.migrate.source import MigrationSource
 from ext.minio.bucket_policies import translate_bucket_policy
-from s3.objects.imports import SLASHES_HEADER, takes_ids
+from s3.objects.imports import FIRST_PROVENANCE, SLASHES_HEADER, takes_ids
 from s3.policies.conditions import PolicyError
 from s3.protocol.xml import Element, document, element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
@@ -89,12 +91,7 @@ async def prepare_bucket(bucket: BucketMigration) -> None:
     lock = await run.source.setting(name, "object-lock")
     has_lock = lock is not None and lock.get("ObjectLockEnabled") == "Enabled"
     if not (run.is_dry_run or bucket.is_known):
-        slashes = {SLASHES_HEADER: "keep"} if await run.source.keeps_slashes(name) else {}
-        try:
-            await _call(run.target, RemoteRequest("PUT", name, headers=slashes))
-        except RemoteError as error:
-            if error.code != "BucketAlreadyOwnedByYou":
-                raise
+        await _create_bucket(bucket)
     status = await _versioning(ServerSource(run.target), name)
     if not run.is_dry_run and (wanted or status):
         await _prepare_versioning(bucket, status, wanted or status)
@@ -104,6 +101,18 @@ async def prepare_bucket(bucket: BucketMigration) -> None:
     bucket.is_versioned = bool(wanted or status)
     bucket.has_lock = has_lock
     bucket.has_order_keys = bucket.is_versioned and await run.source.has_order_keys(name)
+
+
+async def _create_bucket(bucket: BucketMigration) -> None:
+    run = bucket.run
+    headers = {SLASHES_HEADER: "keep"} if await run.source.keeps_slashes(bucket.name) else {}
+    if run.is_whole_store and bucket.provenance is not None:
+        headers[FIRST_PROVENANCE] = bucket.provenance.encode()
+    try:
+        await _call(run.target, RemoteRequest("PUT", bucket.name, headers=headers))
+    except RemoteError as error:
+        if error.code != "BucketAlreadyOwnedByYou":
+            raise
 
 
 async def _prepare_versioning(bucket: BucketMigration, status: str, wanted: str) -> None:
@@ -185,7 +194,7 @@ async def _copy_setting(bucket: BucketMigration, setting: str) -> None:
         actual = await _read_target(run, name, setting)
     if (known := bucket.provenance) is not None:
         digests = {**known.settings, setting: setting_digest(actual)}
-        bucket.provenance = Provenance(known.created_ms, digests)
+        bucket.provenance = replace(known, settings=digests)
 
 
 async def _change(

@@ -8,6 +8,7 @@ from cli.output.text import format_duration, format_size, plural, print_line
 from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.forks import ForkState
 from cluster.admin.api.status import (
+    BackupAge,
     ClusterStatus,
     CodeChangeInfo,
     FaultTolerance,
@@ -59,11 +60,7 @@ def print_cluster_status(status: ClusterStatus) -> None:
         paragraph(f"at capacity: {plural(status.uploads_waiting, 'upload')} in the queue")
     paragraph(f"space: {_describe_forecast(status.forecast)}")
     _print_other_space(status)
-    scrubs = [drive.scrub for drive in status.drives if drive.set is not None]
-    paragraph(describe_scrub_age(status.scrub, scrubs))
-    for tier in status.tiers or ():
-        paragraph(format_tier_scrub(tier, status.scrub.now_ms))
-    print_snapshot_summary(status.snapshots)
+    _print_protection(status)
     paragraph(_describe_versions(status))
     for warning in status.warnings:
         print_warning(warning)
@@ -120,6 +117,24 @@ def _print_other_space(status: ClusterStatus) -> None:
 def _format_fork(fork: ForkState) -> str:
     """Returns a line that names the parent of a fork, and what is turned off in it."""
     return f"fork of cluster {fork.parent}   turned off: {', '.join(fork.turned_off) or 'nothing'}"
+
+
+def _print_protection(status: ClusterStatus) -> None:
+    scrubs = [drive.scrub for drive in status.drives if drive.set is not None]
+    paragraph(describe_scrub_age(status.scrub, scrubs))
+    for tier in status.tiers or ():
+        paragraph(format_tier_scrub(tier, status.scrub.now_ms))
+    print_snapshot_summary(status.snapshots)
+    for backup in status.backups or ():
+        paragraph(_describe_backup(backup))
+
+
+def _describe_backup(backup: BackupAge) -> str:
+    subject = "the backup of this store" if backup.role == "source" else "the backup in this store"
+    age = format_duration(backup.age_seconds)
+    if backup.complete_ms is None:
+        return f"{subject} has had no complete run since it was begun {age} ago"
+    return f"{subject} has completed its last run {age} ago"
 
 
 def _describe_versions(status: ClusterStatus) -> str:

@@ -383,6 +383,18 @@ groups:
             `storectl replication status` shows why.
           runbook_url: docs/how-to/alerts.md#storectlreplicationlagging
 
+      - alert: StorectlBackupOutdated
+        expr: max by (job, role) (storectl_cluster_backup_age_seconds) > 36 * 3600
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The backup has had no complete run for {{ $value | humanizeDuration }}.
+          description: >-
+            Check the timer, and the report of the last run.
+          runbook_url: docs/how-to/alerts.md#storectlbackupoutdated
+
       - alert: StorectlCertificateExpiring
         expr: |
           storectl_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400

@@ -7,12 +7,14 @@ from msgspec.structs import replace
 
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import SetAccountQuota, SetBucketDedup, SetBucketQuota, SetUserQuota
+from cluster.admin.api.healing import GetRepairStatus
 from cluster.admin.api.iam import (
     CreateEncryptionKey,
     DisableEncryptionKey,
     EnableEncryptionKey,
     ListEncryptionKeys,
 )
+from cluster.admin.api.snapshots import ListSnapshots, RemoveSnapshot
 from cluster.admin.encoding import MAX_REQUEST_BYTES, decode_admin_request, encode_admin_response
 from cluster.admin.service import AdminCall
 from ext.backup.operations import BACKUP_OPERATIONS
@@ -37,6 +39,9 @@ _KINDS = {
         DisableEncryptionKey,
         EnableEncryptionKey,
         ListEncryptionKeys,
+        GetRepairStatus,
+        ListSnapshots,
+        RemoveSnapshot,
     )
 }
 _SIGNED_FOR = QueryService("s3", namespace="")

@@ -14,12 +14,13 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
 from cluster.objects.model import Quota, VersionPosition, version_of_text, version_text
 from ext.backup.identities import export_page, import_page, recipient_of
+from ext.backup.runs import RUN_OPERATIONS, read_progress
 from ext.backup.settings import portable_part, with_portable_part
 from s3.buckets.ownership import bucket_owner_id
+from s3.buckets.provenance import PROVENANCE_SETTING
 from s3.buckets.settings import BucketSettings, change_settings, decode_settings
 from s3.objects.causes import CauseName, caused_by
 from s3.objects.metadata import decode, encode
-from s3.ops.provenance import PROVENANCE_SETTING
 
 _PAGE_BUCKETS = 100
 _PAGE_VERSIONS = 1000
@@ -51,6 +52,7 @@ async def _describe_store(
             for entry in registry.entries
         ],
         tokens=len(await list_names(registers, TOKENS)),
+        progress=await read_progress(context.node),
     )
 
 
@@ -164,6 +166,7 @@ async def _import_access(context: AdminContext, request: api.ImportVersionAccess
 
 
 BACKUP_OPERATIONS = (
+    *RUN_OPERATIONS,
     AdminOperation(api.GetStoreDescription, _describe_store),
     AdminOperation(api.ExportIdentities, _export_identities),
     AdminOperation(api.ImportIdentities, _import_identities),

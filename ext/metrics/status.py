@@ -10,7 +10,7 @@ from cryptography import x509
 
 from cluster.admin.api.drives import DriveInfo
 from cluster.admin.api.nodes import NodeInfo
-from cluster.admin.api.status import ClusterStatus, MoveInfo, SetHealth
+from cluster.admin.api.status import BackupAge, ClusterStatus, MoveInfo, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.base.meters import CounterMeter, GaugeMeter, LabelValues, Meter
 from cluster.base.version import __version__
@@ -191,6 +191,14 @@ _OF_TIER: Measures[TierScrub] = {
     GaugeMeter(
         "tier_checked_timestamp_seconds", "When the last complete scrub of a tier began.", "tier"
     ): lambda tier: _seconds(tier.checked_ms),
+}
+_OF_BACKUP: Measures[BackupAge] = {
+    GaugeMeter(
+        "cluster_backup_age_seconds",
+        "The time since the last complete run of a backup, or since its first run began. The role of this store is "
+        "`source` or `backup`.",
+        "role",
+    ): lambda backup: backup.age_seconds,
 }
 _OF_DRIVE: Measures[DriveInfo] = {
     GaugeMeter("drive_up", "Whether a drive of this node is in service.", *_DRIVE): lambda drive: (
@@ -383,6 +391,8 @@ def _sample_cluster(status: ClusterStatus) -> Iterator[Sample]:
         yield from measure(_OF_SET, health, str(health.set))
     for tier in status.tiers or ():
         yield from measure(_OF_TIER, tier, tier.tier)
+    for backup in status.backups or ():
+        yield from measure(_OF_BACKUP, backup, backup.role)
 
 
 def _sample_members(node: Node, status: ClusterStatus) -> Iterator[Sample]:

@@ -3,11 +3,12 @@
 from msgspec.structs import astuple, replace
 
 from cluster.admin.api import snapshots as api
+from cluster.admin.api.base import AdminError
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.supervision import run_for_each
 from cluster.objects.buckets.catalog import BUCKETS_AT_ONCE
-from cluster.objects.model import Bucket, BucketSummary, Schedule, Snapshot, Snapshots
+from cluster.objects.model import Bucket, BucketSummary, Schedule, Snapshot, SnapshotKind, Snapshots
 from cluster.objects.snapshot_names import readable_name
 from cluster.objects.snapshots.overview import overview_document
 from cluster.objects.snapshots.schedules import check_schedule
@@ -31,6 +32,9 @@ async def _remove(context: AdminContext, request: api.RemoveSnapshot) -> None:
     snapshot = (bucket.snapshots or Snapshots()).find(request.name)
     if snapshot is None:
         raise NotFoundError("snapshot", request.name)
+    # A backup has the administrators of its source, whose keys may be the stolen ones.
+    if snapshot.kind is SnapshotKind.BACKUP and not context.caller.is_root:
+        raise AdminError(403, "only the root key of the backup can remove one of its runs")
     await remove_snapshots(store.context, bucket, [snapshot])
 
 

@@ -19,6 +19,7 @@ from s3.authorization.snapshots import READ_ONLY, is_shown_by_snapshots
 from s3.buckets.held import HeldBuckets
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.ownership import Ownership, bucket_owner_id, ownership_of
+from s3.buckets.provenance import is_closed
 from s3.buckets.settings import bucket_statements, settings_of
 from s3.errors import S3Error
 from s3.objects.metadata import ObjectMeta, decode
@@ -35,6 +36,7 @@ from s3.shares import wait_for_turn
 _FRESH_SECONDS = 0.25
 # These actions concern the caller's account, so no bucket policy applies to them.
 _OF_ACCOUNT = frozenset({"s3:ListAllMyBuckets", "s3:CreateBucket"})
+_CLOSED = "This bucket is part of a backup, or is being restored, so only the root key may use it."
 # The root credentials can always replace a bucket policy, even one that denies everything to everyone.
 _ALWAYS_FOR_ROOT = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"})
 # "Mapping of ACL permissions and access policy permissions", S3 User Guide.
@@ -277,13 +279,8 @@ class RequestAccess:
         """
         denial = self.denial()  # before the following decisions replace the last refusal
         bucket = self._buckets.get(need.bucket)
-        is_of_snapshot = isinstance(bucket, Bucket) and bucket.view is not None
-        if (
-            is_of_snapshot
-            and self._facts.identity.access_key
-            and not is_shown_by_snapshots(need.action)
-        ):
-            return S3Error("AccessDenied", READ_ONLY)
+        if isinstance(bucket, Bucket) and (reason := self._explain_exclusion(bucket, need)):
+            return S3Error("AccessDenied", reason)
         is_concealed = self._facts.identity.access_key or self._context.dialect
         if isinstance(bucket, NotFoundError) and is_bucket_name(need.bucket) and not is_concealed:
             return S3Error("NoSuchBucket", BucketName=need.bucket)
@@ -317,10 +314,8 @@ class RequestAccess:
         own = identity.grants
         is_root = own.everything and not own.limits
         bucket = self._buckets.get(need.bucket)
-        is_of_snapshot = isinstance(bucket, Bucket) and bucket.view is not None
-        if is_of_snapshot and not self._may_read_snapshot(
-            need, optimistic=optimistic, anywhere=anywhere
-        ):
+        is_special = isinstance(bucket, Bucket) and (bucket.view is not None or is_closed(bucket))
+        if is_special and not self._is_admitted(need, optimistic=optimistic, anywhere=anywhere):
             return Decision.EXPLICIT_DENY
         if is_root and need.action in _ALWAYS_FOR_ROOT and identity.actor is None:
             return Decision.ALLOW
@@ -345,11 +340,24 @@ class RequestAccess:
             return Decision.ALLOW
         return decision
 
-    def _may_read_snapshot(self, need: Need, *, optimistic: bool, anywhere: bool) -> bool:
-        """Returns whether the caller has what a snapshot requires beyond the permissions of its bucket."""
+    def _explain_exclusion(self, bucket: Bucket, need: Need) -> str:
+        """Returns why no policy could allow a signed request, or ""."""
+        identity = self._facts.identity
+        if not identity.access_key:
+            return ""
+        if is_closed(bucket) and not identity.is_root_key:
+            return _CLOSED
+        return READ_ONLY if bucket.view and not is_shown_by_snapshots(need.action) else ""
+
+    def _is_admitted(self, need: Need, *, optimistic: bool, anywhere: bool) -> bool:
+        """Returns whether the caller has what a closed bucket or a snapshot requires beyond the usual permissions."""
         identity = self._facts.identity
         bucket = self._buckets[need.bucket]
         assert isinstance(bucket, Bucket)
+        if is_closed(bucket) and not identity.is_root_key:
+            return False
+        if bucket.view is None:
+            return True
         is_of_owner = identity.owner_id == bucket_owner_id(bucket) or identity.is_every_owner
         if not (identity.access_key and is_of_owner and is_shown_by_snapshots(need.action)):
             return False

@@ -4,7 +4,7 @@ import re
 
 from msgspec.structs import replace
 
-from cluster.base.ids import DEFAULT_ACCOUNT, principal_name
+from cluster.base.ids import principal_name
 from s3.errors import S3Error, invalid_argument
 from s3.objects.imports import ACTS_AS
 from s3.request import Credential, Identity
@@ -20,7 +20,8 @@ def act_as_owner(
 
     The policies of the bucket apply to it as they do to the root user of that account.
     """
-    if credential is None or verified.presigned or not _is_root_key(credential):
+    is_key = credential is not None and not (credential.token or verified.presigned)
+    if not (is_key and credential and credential.identity.is_root_key):
         raise S3Error("AccessDenied", "Only the root key can act as another account.")
     match = _FORMAT.fullmatch(value)
     if match is None:
@@ -33,9 +34,3 @@ def act_as_owner(
         user=creator if operation == "CreateBucket" else "",
         is_every_owner=True,
     )
-
-
-def _is_root_key(credential: Credential) -> bool:
-    identity = credential.identity
-    is_root = identity.owner_id == DEFAULT_ACCOUNT and not identity.user
-    return is_root and not credential.token and not identity.grants.limits

@@ -36,6 +36,8 @@ CALLER_ACCOUNT = "x-amz-storectl-caller-account"  # there too, unless the reques
 CREATED_HEADER = "x-amz-storectl-created"  # likewise; in milliseconds since 1970
 PROVENANCE_HEADER = "x-amz-storectl-provenance"  # likewise, if PutBucketProvenance has set it
 PROVENANCE_QUERY = "storectl-provenance"  # the sub-resource of that operation, with the value
+# In a CreateBucket with ACTS_AS, the provenance with which the bucket begins. Servers that do not know it ignore it.
+FIRST_PROVENANCE = "x-storectl-provenance"
 # In ListBuckets, it asks whether other accounts have buckets. The response has "true" or "false".
 OTHER_ACCOUNTS = "x-storectl-other-accounts"
 # The id of the account as which the root key acts. After a space may follow the creator, for CreateBucket.

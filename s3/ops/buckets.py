@@ -22,11 +22,13 @@ from s3.buckets.ownership import (
     private_acl,
     without_ignored_grants,
 )
+from s3.buckets.provenance import PROVENANCE_SETTING
 from s3.buckets.settings import BucketSettings, PublicBlock, encode_settings, settings_of
 from s3.errors import S3Error, invalid_argument
 from s3.objects.imports import (
     CALLER_ACCOUNT,
     CREATED_HEADER,
+    FIRST_PROVENANCE,
     OTHER_ACCOUNTS,
     PROVENANCE_HEADER,
     TAKES_IMPORTS,
@@ -34,7 +36,7 @@ from s3.objects.imports import (
 )
 from s3.objects.lock import LockDefaults
 from s3.objects.tags import MAX_BUCKET_TAGS, parse_tag_set
-from s3.ops.provenance import PROVENANCE_SETTING
+from s3.ops.provenance import parse_provenance
 from s3.policies.acl import account_xml, acl_of_headers, bind, names_grantees, without_owner
 from s3.protocol.documents import parse_boolean, parse_document
 from s3.protocol.messages import Response
@@ -196,6 +198,8 @@ async def parse_create_bucket(context: Context, request: S3Request) -> CreateBuc
         body = await request.body().read_all(_MAX_CONFIGURATION_BYTES)
         parse = partial(_with_configuration, settings, region=context.region)
         settings = await parse_fairly(context, parse, body)
+    if request.identity.is_every_owner and (text := request.headers.get(FIRST_PROVENANCE.encode())):
+        settings = PROVENANCE_SETTING.set_to(parse_provenance(text, request.identity))(settings)
     named = {"s3:locationconstraint": settings.location, "s3:x-amz-object-ownership": ownership}
     arguments = {key: value for key, value in named.items() if value}
     if settings.location == DEFAULT_S3_REGION:
@@ -245,7 +249,8 @@ async def create_bucket(
 
 async def _create(context: Context, request: S3Request, settings: BucketSettings) -> bool:
     versioning = Versioning.ENABLED if settings.lock.enabled else Versioning.UNVERSIONED
-    if context.ignores_public_acls:
+    # The copy of a bucket gets the block of its original.
+    if context.ignores_public_acls and PROVENANCE_SETTING.within(settings) is None:
         settings = replace(settings, block=_IGNORING_ACLS, has_block=True)
     owner = request.identity.owner
     creator = request.identity.user

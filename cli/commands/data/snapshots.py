@@ -74,28 +74,36 @@ def snapshot_list(*, bucket: str, state: Path | None, as_json: bool) -> None:
 
 @snapshot.command("remove")
 @click.argument("bucket")
-@click.argument("name")
+@click.argument("name", required=False)
+@click.option("--all", "of_all", is_flag=True, help="Remove all snapshots of BUCKET.")
 @YES
 @STATE
-def snapshot_remove(*, bucket: str, name: str, yes: bool, state: Path | None) -> None:
+def snapshot_remove(
+    *, bucket: str, name: str | None, of_all: bool, yes: bool, state: Path | None
+) -> None:
     """Remove a snapshot for good. Its space returns in the background."""
+    if of_all == (name is not None):
+        raise click.UsageError("name a snapshot, or give --all")
+    names = [name] if yes and name is not None else _confirm_removal(state, bucket, name, yes=yes)
+    for removed in names:
+        call_node(state, api.RemoveSnapshot(bucket, removed))
+        paragraph(f"snapshot {removed} of bucket {bucket} removed")
+
+
+def _confirm_removal(state: Path | None, bucket: str, name: str | None, *, yes: bool) -> list[str]:
+    """Returns the name if the bucket has such a snapshot, or for None those of all its snapshots."""
+    (listed,) = call_node(state, api.ListSnapshots(bucket)).buckets
+    chosen = [taken for taken in listed.snapshots if name in {None, taken.name}]
+    if not chosen:
+        wanted = "snapshots" if name is None else f"snapshot {name!r}"
+        fail(f"bucket {bucket} has no {wanted}: see `storectl snapshot list`", exits.FAILED)
     if not yes:
-        (listed,) = call_node(state, api.ListSnapshots(bucket)).buckets
-        for one in listed.snapshots:
-            if one.name == name:
-                print_warning(
-                    f"This permanently deletes what bucket {bucket} had at {format_time(one.created_ms)} UTC, unless "
-                    "the bucket or another snapshot still has it."
-                )
-                confirm(yes=False)
-                break
-        else:
-            fail(
-                f"bucket {bucket} has no snapshot {name!r}: see `storectl snapshot list`",
-                exits.FAILED,
-            )
-    call_node(state, api.RemoveSnapshot(bucket, name))
-    paragraph(f"snapshot {name} of bucket {bucket} removed")
+        print_warning(
+            f"This permanently deletes what only {plural(len(chosen), 'snapshot')} of bucket {bucket} still has, back "
+            f"to {format_time(chosen[0].created_ms)} UTC."
+        )
+        confirm(yes=False)
+    return [taken.name for taken in chosen]
 
 
 @snapshot.command("schedule")

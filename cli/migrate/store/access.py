@@ -38,9 +38,11 @@ class _AccessListing:
         return {}
 
 
-async def copy_access(bucket: BucketMigration, source: StoreSide, target: StoreSide) -> None:
-    """Gives each copied version the owner and the ACL of its original. Raises RemoteError."""
-    originals = _AccessListing(source, bucket.name)
+async def copy_access(
+    bucket: BucketMigration, source: StoreSide, read_as: str, target: StoreSide
+) -> None:
+    """Gives each copied version the owner and the ACL of its original in `read_as`. Raises RemoteError."""
+    originals = _AccessListing(source, read_as)
     copies = _AccessListing(target, bucket.name)
     while keys := [*await originals.peek(), *await copies.peek()]:
         key = min(keys)
@@ -50,7 +52,7 @@ async def copy_access(bucket: BucketMigration, source: StoreSide, target: StoreS
             continue
         # A copy may have another id than its original.
         plan = plan_key(
-            await list_key(source.server, bucket.name, key),
+            await list_key(source.server, read_as, key),
             await list_key(target.server, bucket.name, key),
             is_versioned=bucket.is_versioned,
         )

@@ -17,6 +17,8 @@ from cluster.admin.api.backup import (
     StoreDescription,
 )
 from cluster.admin.api.base import AdminRequest
+from cluster.admin.api.snapshots import ListSnapshots, SnapshotInfo
+from cluster.base.errors import ConfigError
 from ext.backup.protocol import BACKUP_ROOT, NONCE_QUERY, PROOF_HEADER, prove_response
 from s3.buckets.settings import BucketSettings, decode_settings
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
@@ -24,7 +26,9 @@ from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 _OF_OTHER_SERVERS = frozenset(
     {"InvalidBucketName", "NoSuchBucket", "MethodNotAllowed", "NotImplemented"}
 )
-_UNSUPPORTED = "--whole-store needs the S3 port of a store that runs this version of storectl"
+_UNSUPPORTED = (
+    "a backup or a restore needs the S3 port of a store that runs this version of storectl"
+)
 _UNPROVEN = "the response is not from the holder of the root key, or was changed on its way"
 
 
@@ -36,6 +40,25 @@ class StoreSide:
     description: StoreDescription
     buckets: Mapping[str, BucketOutline]
 
+    def act_as_owner(self, name: str, bucket: BucketOutline) -> None:
+        """Lets the requests for the bucket or the snapshot `name` be those of the account that owns `bucket`."""
+        self.server.owners[name] = f"{bucket.owner_id} {bucket.creator}".strip()
+
+    async def read_outline(self, bucket: str) -> BucketOutline:
+        """Returns the outline that a bucket has now. Raises RemoteError."""
+        just_before = f"{bucket[:-1]}{chr(ord(bucket[-1]) - 1)}~"  # no name has a tilde
+        page = await self.call(ListBucketOutlines(just_before))
+        if not page or page[0].bucket != bucket:
+            raise RemoteError(self.server.url, 404, "NoSuchBucket", bucket)
+        return page[0]
+
+    async def list_snapshots(self, bucket: str) -> list[SnapshotInfo]:
+        """Returns the snapshots of a bucket, oldest first. Raises RemoteError."""
+        if self.description.progress is None:
+            return []
+        (listed,) = (await self.call(ListSnapshots(bucket))).buckets
+        return listed.snapshots
+
     async def call[R](self, request: AdminRequest[R]) -> R:
         """Executes an operation. Raises RemoteError."""
         return await _call(self.server, request)
@@ -43,6 +66,17 @@ class StoreSide:
     async def read_settings(self, bucket: str) -> BucketSettings:
         """Returns the settings that a bucket has now. Raises RemoteError."""
         return decode_settings(await self.call(GetBucketSettings(bucket)))
+
+
+async def read_sides(source: RemoteS3, target: RemoteS3) -> tuple[StoreSide, StoreSide]:
+    """Reads the outlines of two stores. Raises ConfigError if they are one, or RemoteError."""
+    sides = await read_side(source), await read_side(target)
+    if sides[0].description.recipient == sides[1].description.recipient:
+        raise ConfigError(
+            "the two URLs lead to stores with the same master key, so they are one store, or one is a copy of the "
+            "other's files. Form a new store to copy into"
+        )
+    return sides
 
 
 async def read_side(server: RemoteS3) -> StoreSide:

@@ -7,10 +7,6 @@ from cli.migrate.context import Migration
 from cli.migrate.report import Finding
 from s3.remote import RemoteError
 
-CHANGED_MEANWHILE = (
-    "These differ from the backup and stay as they are, because they may have been changed since the restore began. "
-    "--accept-source replaces them."
-)
 _CONNECTION = (
     "Connections to other systems are not copied, because both stores would then act on them. Keep them in a "
     "declaration, apply that after a restore, and add --skip-connections to this command."

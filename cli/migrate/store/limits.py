@@ -7,7 +7,8 @@ import trio
 
 from cli.migrate.context import Migration
 from cli.migrate.report import Finding
-from cli.migrate.store.client import StoreSide, read_side
+from cli.migrate.store.client import StoreSide
+from cluster.admin.api.backup import GetStoreDescription, ImportBucketSettings
 from cluster.admin.api.base import AdminRequest
 from cluster.admin.api.buckets import SetAccountQuota, SetBucketQuota, SetUserQuota
 from cluster.admin.api.iam import (
@@ -18,6 +19,7 @@ from cluster.admin.api.iam import (
 )
 from cluster.base.ids import principal_name
 from cluster.objects.model import Quota
+from s3.buckets.settings import BucketSettings, encode_settings
 
 _AUTOMATIC_KEY = "aws/s3"  # a store creates it at its first use
 _OWN_QUOTA = "This quota of the target differs from the backup, and stays as it is."
@@ -67,26 +69,21 @@ class StoreLimits:
         self._quotas = {**_quotas_of(self._target)}
         self._wanted = _quotas_of(self._source)
 
-    def keep_own_quotas(self, bucket: str = "") -> None:
-        """Protects and reports the quotas of the target that differ from the source's, or only that of a bucket."""
-        for holder, quota in _quotas_of(self._target).items():
-            if not bucket or holder.bucket == bucket:
-                self._keep(holder, quota)
-
-    async def keep_changed_quotas(self) -> None:
-        """Protects and reports the quotas that somebody else has set in the target during this run."""
-        if self._run.is_dry_run:
-            return
-        for holder, quota in _quotas_of(await read_side(self._target.server)).items():
-            if self._quotas.get(holder, Quota()) not in {quota, None}:
-                self._keep(holder, quota)
-
-    def _keep(self, holder: _Holder, quota: Quota) -> None:
-        if holder not in self._kept and quota != self._wanted.get(holder):
-            self._kept.add(holder)
-            self._run.report.add(
-                Finding(is_loss=False, reason=_OWN_QUOTA, subject=holder.describe())
-            )
+    async def keep_own_quotas(self, bucket: str = "") -> None:
+        """Protects and reports the present quota of a bucket, or else all others, if the source's differ."""
+        outlines = {}
+        description = await self._target.call(GetStoreDescription())
+        if bucket:
+            outlines[bucket] = await self._target.read_outline(bucket)
+        for holder, quota in _quotas_of(
+            StoreSide(self._target.server, description, outlines)
+        ).items():
+            if holder.bucket != bucket:
+                continue
+            if quota != self._wanted.get(holder) and holder not in self._kept:
+                self._kept.add(holder)
+                finding = Finding(is_loss=False, reason=_OWN_QUOTA, subject=holder.describe())
+                self._run.report.add(finding)
 
     async def remove_surplus_quotas(self) -> None:
         """Call it before identities are removed, because a later namesake would inherit their quotas."""
@@ -98,13 +95,9 @@ class StoreLimits:
         """Removes the quotas that apply to a bucket until `copy_quotas`. The source may hold more than they allow."""
         bucket = self._source.buckets[name]
         account = principal_name(bucket.owner_id)
-        await self.lift_bucket_quota(name)
+        await self._set_quota(_Holder(bucket=name), Quota())
         await self._set_quota(_Holder(account=account), Quota())
         await self._set_quota(_Holder(account=account, user=bucket.creator), Quota())
-
-    async def lift_bucket_quota(self, name: str) -> None:
-        """Removes the quota of a bucket until `copy_bucket_quota`."""
-        await self._set_quota(_Holder(bucket=name), Quota())
 
     async def copy_quotas(self, buckets: set[str]) -> None:
         """Sets the quotas of all accounts and users, and of these buckets."""
@@ -147,6 +140,13 @@ class StoreLimits:
             if is_enabled != should_be_enabled:
                 kind = EnableEncryptionKey if should_be_enabled else DisableEncryptionKey
                 await self.change(kind(name))
+
+    async def replace_settings(self, name: str, old: BucketSettings, new: BucketSettings) -> None:
+        """Gives a bucket other settings, if it still has the `old` ones."""
+        if new != old:
+            await self.change(
+                ImportBucketSettings(name, encode_settings(new), encode_settings(old))
+            )
 
     async def change(self, request: AdminRequest[Any]) -> None:
         """Counts a change of a setting, and makes it unless this is a dry run."""

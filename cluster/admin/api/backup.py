@@ -1,16 +1,20 @@
-"""Messages by which `storectl migrate --whole-store` copies what S3 cannot express (ADR 121)."""
+"""Messages by which a backup or a restore does what S3 cannot express (ADR 121)."""
 
 from typing import Annotated, Literal
 
 import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
+from cluster.admin.api.snapshots import SnapshotInfo
 
 # In an order in which each kind refers only to earlier ones.
 IdentityKind = Literal[
     "account", "policy", "group", "user", "ldap-link", "role", "key", "providers"
 ]
 _PublicKey = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
+_StoreId = Annotated[str, msgspec.Meta(max_length=32)]
+_RunNumber = Annotated[int, msgspec.Meta(ge=1, lt=1 << 48)]
+_Seconds = Annotated[int, msgspec.Meta(ge=0, le=30 * 86_400)]
 
 
 class QuotaSetting(AdminResponse, frozen=True):
@@ -22,6 +26,19 @@ class QuotaSetting(AdminResponse, frozen=True):
     objects: int
 
 
+class BackupProgress(AdminResponse, frozen=True, kw_only=True):
+    """What a store has recorded of backups and restores. Runs are numbered by the backup that they fill."""
+
+    store_id: str
+    served: dict[
+        str, int
+    ]  # the last run that has begun to copy this store, by the id of its backup
+    begun: int  # the last run into this store, or 0
+    noted: int  # the same, if its source has recorded it, and otherwise 0
+    restoring: str  # the id of the backup from which this whole store is being restored, or ""
+    has_identities: bool  # that restore has copied them
+
+
 class StoreDescription(AdminResponse, frozen=True):
     """What a backup must know of a store, apart from its buckets and identities."""
 
@@ -30,6 +47,7 @@ class StoreDescription(AdminResponse, frozen=True):
     quotas: list[QuotaSetting]
     connections: list[str]  # to other systems, such as "remote archive"
     tokens: int  # the number of admin tokens
+    progress: BackupProgress | None = None  # null while the store cannot take snapshots
 
 
 class GetStoreDescription(AdminRequest[StoreDescription], frozen=True):
@@ -151,3 +169,62 @@ class ImportVersionAccess(AdminRequest[None], frozen=True):
     key: Name
     version_id: Name
     access: VersionAccess
+
+
+class GetBackupProgress(AdminRequest[BackupProgress | None], frozen=True):
+    """Returns the field `progress` of GetStoreDescription."""
+
+    route = "GET /backup/progress"
+    audience = "root"
+
+
+class NoteServedRun(AdminRequest[None], frozen=True):
+    """Records that a run has begun to copy this store into a backup, or has completed that."""
+
+    route = "POST /backup/run/served"
+    audience = "root"
+    backup_id: _StoreId
+    run: _RunNumber
+    is_complete: bool = False
+
+
+class NoteHeldRun(AdminRequest[None], frozen=True):
+    """Records that a run into this backup has begun or is complete. It fails if a later one has begun."""
+
+    route = "POST /backup/run/held"
+    audience = "root"
+    run: _RunNumber
+    is_noted: bool  # by its source, with NoteServedRun
+    is_complete: bool = False
+
+
+class NoteRestore(AdminRequest[None], frozen=True):
+    """Records how far the restore of this whole store has come. Without `backup_id`, it has ended."""
+
+    route = "POST /backup/restore"
+    audience = "root"
+    backup_id: _StoreId = ""
+    has_identities: bool = False
+
+
+class TakeCopySnapshot(AdminRequest[SnapshotInfo], frozen=True):
+    """Takes the snapshot that keeps a run of a backup, or with `seconds` a temporary one.
+
+    A name that is taken gets a suffix.
+    """
+
+    route = "POST /backup/snapshot/take"
+    audience = "root"
+    bucket: Name
+    name: Name
+    seconds: _Seconds = 0
+
+
+class ExtendSnapshot(AdminRequest[None], frozen=True):
+    """Keeps a temporary snapshot for at least so many seconds from now."""
+
+    route = "POST /backup/snapshot/extend"
+    audience = "root"
+    bucket: Name
+    name: Name
+    seconds: _Seconds

@@ -84,6 +84,12 @@ class AdminCaller(msgspec.Struct, frozen=True):
     is_relayed: bool = False  # `remote` is a proxy that has not credibly named its client
 
     @property
+    def is_root(self) -> bool:
+        """Whether it is a local operator, or holds the root key pair or an unrestricted session of that."""
+        is_root_key = bool(self.access_key) and not (self.user or self.is_restricted)
+        return is_root_key or self.kind == "local"
+
+    @property
     def label(self) -> str:
         """The kind and the name as logs show them, such as "local:uid=1000"."""
         return f"{self.kind}:{self.name}"

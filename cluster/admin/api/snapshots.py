@@ -16,7 +16,7 @@ class SnapshotInfo(AdminResponse, frozen=True, kw_only=True):
     name: str
     readable_as: str  # the name of the read-only bucket that shows it to S3 clients
     created_ms: int
-    kind: Literal["manual", "scheduled", "temporary"]
+    kind: Literal["manual", "scheduled", "temporary", "backup"]
     expires_ms: int | None = None  # of a temporary one
     can_undo_rewind: bool = False  # it was taken before a rewind
 

@@ -116,6 +116,14 @@ class SpaceForecast(AdminResponse, frozen=True):
     days_until_full: float | None  # null if it does not grow
 
 
+class BackupAge(AdminResponse, frozen=True, kw_only=True):
+    """How recent a backup is, which was made of this store if `role` is "source", and otherwise in it."""
+
+    role: Literal["source", "backup"]
+    complete_ms: int | None  # when the last complete run ended
+    age_seconds: float  # since then, or since the first run began if none was complete
+
+
 class ClusterStatus(AdminResponse, frozen=True):
     """The health of the cluster, as seen by the node that answers."""
 
@@ -158,6 +166,7 @@ class ClusterStatus(AdminResponse, frozen=True):
         None  # null in the first day, and while a drive does not answer
     )
     snapshots: SnapshotSummary | None = None  # null if they cannot be read now
+    backups: list[BackupAge] | None = None  # likewise
 
 
 class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):

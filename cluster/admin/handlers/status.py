@@ -9,6 +9,7 @@ from cluster.admin.api import status as api
 from cluster.admin.api.healing import UnreadableObject
 from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import describe_queues
+from cluster.admin.backup_status import read_backup_ages
 from cluster.admin.code_status import describe_code_change, find_code_advice
 from cluster.admin.growth import read_forecast
 from cluster.admin.handlers.forks import describe_fork
@@ -97,6 +98,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         code_advice=await find_code_advice(node.core, statuses),
         has_parity=has_parity(layout),
         forecast=await read_forecast(node, statuses),
+        backups=await read_backup_ages(node.core),
     )
     status = with_snapshots(status, await read_survey(node.core), statuses)
     return with_unreadable(status, lost, name_absent_drives(node.core))

@@ -11,6 +11,7 @@ class SnapshotKind(enum.Enum):
     MANUAL = "manual"  # an administrator removes it
     SCHEDULED = "scheduled"  # so does its schedule
     TEMPORARY = "temporary"  # it ends at `expires_ms`, or with its bucket
+    BACKUP = "backup"  # it keeps a run of a backup, and a later run removes it
 
 
 class Rewind(msgspec.Struct, frozen=True, array_like=True, kw_only=True):

@@ -17,12 +17,21 @@ from tests.support.programs import require
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 PROGRAMS = Path(sys.executable).parent
 (KEYS,) = blocks_of("back-up-objects", "ini")
-BACK_UP, RESTORE, ACCEPT = blocks_of("back-up-objects", "sh")
+FOLDER, RESTORE, ACCEPT, BACK_UP = blocks_of("back-up-objects", "sh")
+CONFIRMED = " --yes --env-file /etc/storectl/backup.env"
+# The guide of version 2.1 has exchanged the sides.
+OLD_RESTORE = """. /etc/storectl/backup.env
+env STORECTL_SOURCE_ACCESS_KEY="$STORECTL_ACCESS_KEY" STORECTL_SOURCE_SECRET_KEY="$STORECTL_SECRET_KEY" \\
+    STORECTL_ACCESS_KEY="$STORECTL_SOURCE_ACCESS_KEY" STORECTL_SECRET_KEY="$STORECTL_SOURCE_SECRET_KEY" \\
+    storectl migrate https://backup.example.com https://store.example.com --whole-store --delete"""
 JOB = (ROOT / "deploy/storectl-backup.service").read_text()
 NIGHTLY = re.sub(r"(?s).*EnvironmentFile=(.*?)\nExecStart=/usr/local/bin/", r"set -a; . \1\n", JOB)
 
 
-def test_the_commands_back_up_and_restore_a_store(tmp_path):
+@pytest.mark.parametrize(
+    "restoring", [RESTORE.strip() + CONFIRMED, OLD_RESTORE], ids=["now", "2.1"]
+)
+def test_the_commands_back_up_and_restore_a_store(tmp_path, restoring):
     def follow(script, store):
         keys = KEYS
         for name, node in ("store", store), ("backup", backup):
@@ -38,14 +47,18 @@ def test_the_commands_back_up_and_restore_a_store(tmp_path):
         with new_store(tmp_path / "old") as old:
             pair = add_application(old, "app", "sales")
             with closing(connect(signed_by(old, pair))) as s3:
-                s3.create_bucket(Bucket="data")
+                s3.create_bucket(Bucket="photos")
                 assert follow(BACK_UP, old) == 0
-                s3.put_object(Bucket="data", Key="a", Body=b"data")
+                s3.put_object(Bucket="photos", Key="2026/a", Body=b"data")
+                assert follow(NIGHTLY, old) == 0
+                s3.delete_object(Bucket="photos", Key="2026/a")
+                assert follow(FOLDER.strip().replace("2d", "0s") + CONFIRMED, old) == 0
+                assert s3.get_object(Bucket="photos", Key="2026/a")["Body"].read() == b"data"
                 assert follow(NIGHTLY, old) == 0
             original = read_store(old, [pair])
         with new_store(tmp_path / "new") as new:
             assert follow(NIGHTLY, new) == 1
-            assert follow(RESTORE, new) == 0
+            assert follow(restoring, new) == 0
             assert read_store(new, [pair]) == original
             assert follow(ACCEPT, new) == 0
             assert follow(NIGHTLY, new) == 0

@@ -67,7 +67,7 @@ def test_everything_is_carried_over_and_a_second_run_catches_up(stores, tmp_path
     planned = migrate(*stores.nodes, *BUCKETS, "--dry-run")
     assert not {bucket["Name"] for bucket in new.list_buckets()["Buckets"]} & {*BUCKETS}
     report = migrate(*stores.nodes, *BUCKETS, "--version-ids", tmp_path / "ids.csv")
-    assert report == planned
+    assert report | {"is_complete": False} == planned
     assert_equal(stores, *BUCKETS)
     rows = list(csv.reader((tmp_path / "ids.csv").read_text().splitlines()))
     assert len(rows) == 18  # all but the two null versions
@@ -247,7 +247,7 @@ def test_a_run_that_does_not_delete_keeps_what_the_target_has_restricted(stores)
         blocks = new.get_public_access_block(**at)["PublicAccessBlockConfiguration"]
         assert blocks["RestrictPublicBuckets"]
         assert blocks["BlockPublicAcls"]
-    assert migrate(*stores.nodes, "narrow", "--delete")["findings"] == []
+    assert migrate(*stores.nodes, "narrow", "--delete", "--accept-source")["findings"] == []
     assert_equal(stores, "narrow")
 
 
@@ -319,14 +319,14 @@ def test_a_copy_that_is_still_held_keeps_no_newer_version_out(stores):
     assert "Lift its legal hold" in finding["reason"]
     assert stores.new.get_object(**at)["Body"].read() == b"new"
     stores.new.put_object_legal_hold(**at, VersionId=held, LegalHold={"Status": "OFF"})
-    assert migrate(*stores.nodes, "holding", "--delete")["findings"] == []
+    assert migrate(*stores.nodes, "holding", "--delete", "--accept-source")["findings"] == []
 
 
 @pytest.mark.long
 def test_a_bucket_that_only_the_target_has_is_kept_and_fails_a_run_that_deletes(stores):
     stores.new.create_bucket(Bucket="gone")
     stores.new.put_object(Bucket="gone", Key="key", Body=b"deleted in the source")
-    command = migration(*stores.nodes, "--delete", "--quick")
+    command = migration(*stores.nodes, "--delete", "--quick", "--accept-source")
     done = run_to_end(command)
     assert (done.returncode, "  gone" in done.stdout.splitlines()) == (1, True)
     assert stores.new.head_object(Bucket="gone", Key="key")

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.e2e.migrate.whole_store import WHOLE, add_application, signed_by
+from tests.e2e.migrate.whole_store import WHOLE, add_application, read_objects, refusal, signed_by
 from tests.support.e2e.node import running_node
 from tests.support.metrics.scraping import Scraper, create_token
 from tests.support.migrate.stores import LATER, connect, fill, migrate, snapshot
@@ -43,12 +43,13 @@ def counted_run(stores, *arguments, **labels):
 
 
 def count_all_but_listings(stores):
-    """Runs a backup. Its listings of versions are left out, because a slow run has more of them for its progress."""
+    """Runs a backup. The listings for its progress and the checks of its turn depend on time, and are left out."""
 
     def count_listings():
         values = (
-            one.value("s3_requests_total", operation="ListObjectVersions")
+            one.value("s3_requests_total", operation=operation)
             for one in stores.scrapers
+            for operation in ("ListObjectVersions", "Backup:GetBackupProgress")
         )
         return sum(value or 0 for value in values)
 
@@ -95,7 +96,8 @@ def test_a_change_of_an_old_version_is_found(stores, name, side, operation, argu
     ]
     migrate(*stores.nodes, name)
     getattr(getattr(stores, side), operation)(**where, VersionId=oldest["VersionId"], **arguments)
-    report, heads = counted_run(stores, name, "--delete", operation="HeadObject")
+    options = ("--delete", "--accept-source") if side == "new" else ("--delete",)
+    report, heads = counted_run(stores, name, *options, operation="HeadObject")
     assert (report["is_complete"], report["counts"]["updated_versions"], heads) == (True, 1, 2)
     assert snapshot(stores.new, name) == snapshot(stores.old, name)
     assert counted_run(stores, name, operation="HeadObject")[1] == 0
@@ -138,7 +140,29 @@ def test_a_backup_of_the_whole_store_reads_no_unchanged_version_of_any_account(s
         before = count_all_but_listings(stores)
         sales.create_bucket(Bucket="more", ObjectLockEnabledForBucket=True)
         migrate(*stores.nodes, *WHOLE)
-        assert count_all_but_listings(stores) - before <= 12
+        assert count_all_but_listings(stores) - before <= 14
         sales.delete_object_tagging(Bucket="sales", Key="k")
     report, heads = counted_run(stores, *WHOLE, operation="HeadObject")
     assert (report["is_complete"], report["counts"]["updated_versions"], heads) == (True, 1, 2)
+
+
+def test_after_the_switch_a_run_neither_destroys_new_writes_nor_revives_deleted_objects(stores):
+    old, new = stores.old, stores.new
+    old.create_bucket(Bucket="switched")
+    for key in "deleted", "rewritten", "late":
+        old.put_object(Bucket="switched", Key=key, Body=b"old")
+    migrate(*stores.nodes, "switched", "--delete")
+    new.delete_object(Bucket="switched", Key="deleted")
+    for key in "rewritten", "added":
+        new.put_object(Bucket="switched", Key=key, Body=b"new")
+    for key in "rewritten", "straggler":
+        old.put_object(Bucket="switched", Key=key, Body=b"straggler")
+
+    assert "clients have written" in refusal(*stores.nodes, "switched", "--delete")
+    for _ in range(2):
+        migrate(*stores.nodes, "switched", status=1)
+    wanted = {"added": b"new", "late": b"old", "rewritten": b"new", "straggler": b"straggler"}
+    assert read_objects(new, "switched") == wanted
+    migrate(*stores.nodes, "switched", "--delete", "--accept-source")
+    migrate(*stores.nodes, "switched", "--delete")
+    assert read_objects(new, "switched") == read_objects(old, "switched")

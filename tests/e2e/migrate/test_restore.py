@@ -1,6 +1,5 @@
 """What a restored store or bucket keeps of the original, and what a backup does when the target refuses a write."""
 
-import json
 import time
 from contextlib import closing, suppress
 from types import SimpleNamespace
@@ -14,14 +13,17 @@ from cluster.admin.api.base import AdminError
 from tests.e2e.migrate.whole_store import (
     WHOLE,
     add_application,
+    as_owner,
     changes_of,
     copy_store,
     kill_when,
     new_store,
+    outcome,
     policy_text,
     read_store,
     refusal,
     relay,
+    restore,
     signed_by,
     subjects,
 )
@@ -66,20 +68,18 @@ def test_one_bucket_is_restored_with_all_that_it_had_and_nothing_else_changes(st
     send_request(store.state, buckets.SetAccountQuota("sales", objects=9))
     s3.put_object(Bucket="other", Key="later", Body=b"data")
     original = read_store(store, [stores.pair])
-    assert "--accept-source" in str(copy_store(backup, store, "data", status=1)["findings"])
+    assert f"storectl restore {backup.endpoint}" in refusal(backup, store, *WHOLE, "data")
     s3.delete_object(**DATA, Key="a")
     s3.delete_bucket(**DATA)
 
-    report = migrate(
-        signed_by(backup, stores.pair), signed_by(store, stores.pair), "data", status=1
-    )
-    assert "--whole-store" in report["findings"][0]["reason"]
-    assert subjects(copy_store(backup, store, "data", "absent", status=1)) == ["absent"]
+    assert "no bucket absent" in restore(backup, store, "absent", status=1)
+    assert "add --into" in restore(backup, store, "data", "--key=a", status=1)
+    restore(backup, store, "data")
     assert read_store(store, [stores.pair]) == original
     controls = s3.get_bucket_ownership_controls(**DATA)["OwnershipControls"]
     assert controls == {"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}
     assert [key.disabled for key in send_request(store.state, iam.ListEncryptionKeys())] == [False]
-    copy_store(store, backup, "--accept-source")
+    copy_store(store, backup)
     assert changes_of(copy_store(store, backup)) == {}
 
 
@@ -87,25 +87,8 @@ def test_one_bucket_is_not_restored_without_its_account(stores, tmp_path):
     copy_store(stores.store, stores.backup)
     with new_store(tmp_path / "new") as new:
         add_application(new, "app", "sales")  # a namesake
-        assert subjects(copy_store(stores.backup, new, "data", status=1)) == ["data"]
+        assert "does not have the account" in restore(stores.backup, new, "data", status=1)
         assert send_request(new.state, buckets.ListAllBuckets()) == []
-
-
-def test_a_bucket_that_is_restored_alone_does_not_make_the_store_a_copy(stores):
-    store, backup, s3 = stores.store, stores.backup, stores.s3
-    s3.put_object(**DATA, Key="b", Body=b"data")
-    s3.create_bucket(Bucket="other")
-    copy_store(store, backup)
-    for key in "ab":
-        s3.delete_object(**DATA, Key=key)
-    s3.delete_bucket(**DATA)
-    s3.put_object(Bucket="other", Key="later", Body=b"data")
-    send_request(store.state, buckets.SetAccountQuota("sales", objects=1))
-    later = add_application(store, "later")
-    copy_store(backup, store, "data", status=1)  # the account's quota is not lifted
-    assert "nothing was changed" in refusal(backup, store, *WHOLE)
-    keys = send_request(store.state, iam.ListAccessKeys())
-    assert later.access_key in [key.access_key for key in keys]
 
 
 def keys_in(s3, bucket):
@@ -113,6 +96,11 @@ def keys_in(s3, bucket):
         page = s3.list_objects_v2(Bucket=bucket)
         return [entry["Key"] for entry in page.get("Contents", [])]
     return []
+
+
+def has_objects(node, bucket):
+    usage = send_request(node.state, buckets.ListBucketUsage())
+    return any(row.bucket == bucket and row.versions for row in usage)
 
 
 def fill_large(s3):
@@ -127,98 +115,46 @@ def test_a_bucket_whose_first_backup_was_killed_is_not_restored_without_its_sett
     stores, tmp_path
 ):
     fill_large(stores.s3)
-    with closing(connect(signed_by(stores.backup, stores.pair))) as s3:
-        kill_when(stores.store, stores.backup, lambda: keys_in(s3, "large"))
+    kill_when(stores.store, stores.backup, lambda: has_objects(stores.backup, "large"))
     with new_store(tmp_path / "new") as new:
         assert subjects(copy_store(stores.backup, new, status=1)) == ["large"]
         assert len(send_request(new.state, buckets.ListAllBuckets())) == 1
         copy_store(stores.store, stores.backup)
-        copy_store(stores.backup, new, "large")
+        restore(stores.backup, new, "large")
 
 
-def test_a_killed_restore_leaves_the_default_encryption_in_force(stores):
-    s3 = stores.s3
-    keys = fill_large(s3)
-    default = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
-    s3.put_bucket_encryption(Bucket="large", ServerSideEncryptionConfiguration=default)
-    copy_store(stores.store, stores.backup)
-    s3.delete_objects(Bucket="large", Delete={"Objects": [{"Key": key} for key in keys]})
-    kill_when(stores.backup, stores.store, lambda: keys_in(s3, "large"), "large")
-    assert (
-        s3.put_object(Bucket="large", Key="000", Body=b"data")["ServerSideEncryption"] == "AES256"
-    )
-    copy_store(stores.backup, stores.store, "large", "--accept-source")
-    assert keys_in(s3, "large") == keys
-
-
-@pytest.mark.parametrize("is_alone", [False, True])
-def test_a_resumed_restore_keeps_what_was_written_or_revoked_meanwhile(stores, tmp_path, is_alone):
+def test_a_resumed_restore_keeps_what_was_written_revoked_or_restricted_meanwhile(stores, tmp_path):
     revoked = add_application(stores.store, "leak")
-    keys = fill_large(stores.s3)
-    copy_store(stores.store, stores.backup)
-    chosen = ["large"] if is_alone else []
-    with (
-        new_store(tmp_path / "new") as new,
-        closing(connect(signed_by(new, stores.pair))) as s3,
-    ):
-        if is_alone:
-            copy_store(stores.backup, new)
-            s3.delete_objects(Bucket="large", Delete={"Objects": [{"Key": key} for key in keys]})
-            s3.delete_bucket(Bucket="large")
-        kill_when(stores.backup, new, lambda: keys_in(s3, "large"), *chosen)
-        for name in "data", "large":
-            s3.put_object(Bucket=name, Key="later", Body=b"data")
-        send_request(new.state, iam.RemoveAccessKey(revoked.access_key))
-        send_request(new.state, iam.CreateEncryptionKey("later"))
-
-        report = copy_store(stores.backup, new, *chosen, status=1)
-        assert all("--accept-source" in group["reason"] for group in report["findings"])
-        assert keys_in(s3, "data") == ["a", "later"]
-        assert keys_in(s3, "large") == [*keys, "later"]
-        access_keys = send_request(new.state, iam.ListAccessKeys())
-        assert revoked.access_key not in [key.access_key for key in access_keys]
-        assert not any(key.disabled for key in send_request(new.state, iam.ListEncryptionKeys()))
-        copy_store(new, stores.backup, "--accept-source")  # the restore has ended
-
-
-@pytest.mark.parametrize("is_alone", [False, True])
-def test_a_resumed_restore_keeps_what_was_restricted_meanwhile(stores, tmp_path, is_alone):
     keys = fill_large(stores.s3)
     stores.s3.put_bucket_tagging(Bucket="large", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
     copy_store(stores.store, stores.backup)
-    chosen = ["large"] if is_alone else []
-    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
-    policy = json.dumps({"Statement": [denial | {"Resource": "arn:aws:s3:::large/*"}]})
-    with (
-        new_store(tmp_path / "new") as new,
-        closing(connect(signed_by(new, stores.pair))) as s3,
-    ):
-        if is_alone:
-            copy_store(stores.backup, new)
-            s3.delete_objects(Bucket="large", Delete={"Objects": [{"Key": key} for key in keys]})
-            s3.delete_bucket(Bucket="large")
-        kill_when(stores.backup, new, lambda: keys_in(s3, "large"), *chosen)
-        s3.put_bucket_policy(Bucket="large", Policy=policy)
-        send_request(new.state, buckets.SetBucketQuota("large", objects=500))
+    policy = policy_text(
+        Effect="Deny", Principal="*", Action="s3:DeleteObject", Resource="arn:aws:s3:::large/*"
+    )
+    with new_store(tmp_path / "new") as new:
+        kill_when(stores.backup, new, lambda: has_objects(new, "large"))
+        assert [outcome(new, stores.pair, name) for name in ("data", "large")] == [
+            "allowed",
+            "AccessDenied",
+        ]
+        with closing(as_owner(new)) as s3:
+            for name in "data", "large":
+                s3.put_object(Bucket=name, Key="later", Body=b"data")
+            s3.delete_object(**DATA, Key="a")
+            s3.put_bucket_policy(Bucket="large", Policy=policy)
+            send_request(new.state, iam.RemoveAccessKey(revoked.access_key))
+            send_request(new.state, iam.CreateEncryptionKey("later"))
 
-        report = copy_store(stores.backup, new, *chosen, status=1)
-        assert sorted(subjects(report)) == ["policy"]
-        assert "Deny" in s3.get_bucket_policy(Bucket="large")["Policy"]
-        s3.delete_bucket_policy(Bucket="large")
-        assert "quota of bucket large" in str(copy_store(stores.backup, new, *chosen)["findings"])
-        assert keys_in(s3, "large") == keys
-        assert s3.get_bucket_tagging(Bucket="large")["TagSet"] == [{"Key": "a", "Value": "b"}]
+            assert subjects(copy_store(stores.backup, new, status=1)) == ["policy"]
+            s3.delete_bucket_policy(Bucket="large")
+            restore(stores.backup, new)
+            assert keys_in(s3, "data") == ["later"]
+            assert keys_in(s3, "large") == [*keys, "later"]
+            assert s3.get_bucket_tagging(Bucket="large")["TagSet"] == [{"Key": "a", "Value": "b"}]
+        assert outcome(new, stores.pair, "large") == "allowed"
+        assert outcome(new, revoked, "large") == "InvalidAccessKeyId"
+        assert not any(key.disabled for key in send_request(new.state, iam.ListEncryptionKeys()))
         copy_store(new, stores.backup, "--accept-source")  # the restore has ended
-
-
-def test_a_version_that_a_restore_cannot_delete_does_not_block_later_backups(stores):
-    store, backup, s3 = stores.store, stores.backup, stores.s3
-    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
-    s3.put_object(Bucket="locked", Key="a", Body=b"old")
-    copy_store(store, backup)
-    s3.put_object(Bucket="locked", Key="a", Body=b"new", ObjectLockLegalHoldStatus="ON")
-    assert subjects(copy_store(backup, store, "locked", "--accept-source", status=1)) == ["locked"]
-    assert copy_store(store, backup)["counts"]["copied_versions"] == 1
 
 
 def mark():
@@ -269,8 +205,8 @@ def test_a_rewind_does_not_delete_what_a_restore_has_put_back(stores):
     present_ms = mark()
     copy_store(stores.store, stores.backup)
     s3.delete_object(**DATA, Key="k", VersionId=version_id)
-    copy_store(stores.backup, stores.store, "data", "--accept-source")
-    assert plan_rewind(stores.store, present_ms, "k") == 409
+    restore(stores.backup, stores.store, "data")
+    assert [key.action for key in plan_rewind(stores.store, present_ms, "k")] == ["none"]
     assert plan_rewind(stores.store, mark(), "k") == []
 
 
@@ -297,7 +233,7 @@ def test_a_deny_that_the_source_has_lifted_does_not_fail_the_next_run(stores, ac
     resources = ["arn:aws:s3:::data", "arn:aws:s3:::data/*"]
     deny = policy_text(Effect="Deny", Action=action, Principal="*", Resource=resources)
     copy_store(stores.store, stores.backup)
-    with closing(connect(signed_by(stores.backup, stores.pair))) as s3:
+    with closing(as_owner(stores.backup)) as s3:
         s3.put_bucket_policy(**DATA, Policy=deny)
     stores.s3.put_object(**DATA, Key="b", Body=b"data")
     assert copy_store(stores.store, stores.backup)["counts"]["copied_versions"] == 1

@@ -1,12 +1,15 @@
-"""In random histories, a restored backup equals the original, and a second run changes nothing."""
+"""In random histories with killed runs, each complete run restores what the store had at its moment."""
 
 import random
 import subprocess
+import time
 from contextlib import closing
+from itertools import count
 
 import pytest
 
 from cli.client import send_request
+from cli.output.text import format_time
 from cluster.admin.api import buckets, iam
 from tests.e2e.migrate.whole_store import (
     WHOLE,
@@ -17,11 +20,36 @@ from tests.e2e.migrate.whole_store import (
     kill_when,
     new_store,
     read_store,
+    relay,
+    restore,
     signed_by,
 )
 from tests.support.migrate.stores import connect, migration
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+
+def kill_at_random(store, backup, rng):
+    """Kills a run before one of its requests to the backup, unless it has fewer."""
+    requests = count(rng.randrange(60), -1)
+
+    def pass_on(data):
+        if data.startswith((b"PUT", b"POST", b"DELETE")) and next(requests) == 0:
+            command.kill()
+        return data
+
+    with (
+        relay(backup, change_requests=pass_on) as (url, _),
+        subprocess.Popen(**migration(store, backup, *WHOLE, target_url=url)) as command,
+    ):
+        command.wait()
+
+
+def read_keys(node):
+    """Returns the versions of all buckets with their ACLs. Settings and identities have no past."""
+    state = read_store(node, [])
+    names = [row["bucket"] for row in state["ListAllBuckets"]]
+    return {name: (state[name]["keys"], state[name]["acls"][1:]) for name in names}
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -33,18 +61,26 @@ def test_a_restored_backup_equals_the_original(tmp_path, seed):
         closing(History(store, random.Random(seed))) as history,
     ):
         history.begin()
+        moments = {}
         for _ in range(4):
-            history.advance(70)
+            history.advance(35)
+            kill_at_random(store, backup, history.rng)
+            history.advance(35)
             copy_store(store, backup)
+            moments[format_time(time.time_ns() // 1_000_000 + 1, "milliseconds")] = read_keys(store)
             assert changes_of(copy_store(store, backup)) == {}
+        for number, (moment, keys) in enumerate(moments.items()):
+            with new_store(tmp_path / str(number)) as earlier:
+                restore(backup, earlier, f"--as-of={moment}Z")
+                assert read_keys(earlier) == keys
         original = read_store(store, history.pairs)
-        copy_store(backup, new)
-        assert changes_of(copy_store(backup, new, "--accept-source")) == {}
+        restore(backup, new)
         assert read_store(new, history.pairs) == original
+        original = read_store(store, [])
         for row in original["ListAllBuckets"]:
             for rule in original[row["bucket"]]["settings"]["lifecycle"] or ():
                 rule["Status"] = "Disabled"
-        assert read_store(backup, history.pairs) == original
+        assert read_store(backup, []) == original
 
 
 def test_a_backup_and_a_restore_can_be_killed_and_repeated(tmp_path):
@@ -60,7 +96,7 @@ def test_a_backup_and_a_restore_can_be_killed_and_repeated(tmp_path):
             s3.create_bucket(Bucket="data", ObjectLockEnabledForBucket=True)
             for number in range(200):
                 s3.put_object(Bucket="data", Key=str(number % 150), Body=b"%d" % number)
-        original = read_store(store, pairs)
+        original = read_store(store, [])
 
         for source, target in (store, backup), (backup, new):
 
@@ -78,4 +114,4 @@ def test_a_backup_and_a_restore_can_be_killed_and_repeated(tmp_path):
             assert refused.returncode == 1
             assert b"nothing was changed" in refused.stderr
             assert 0 < copy_store(source, target)["counts"]["copied_versions"] < 200
-            assert read_store(target, pairs) == original
+            assert read_store(target, []) == original

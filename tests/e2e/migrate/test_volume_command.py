@@ -92,7 +92,10 @@ def test_gaps_are_named_and_copies_made_by_other_means_are_never_deleted(node, s
     assert keys_in(s3, "gaps") == {"readable"}
     s3.put_object(Bucket="gaps", Key="compressed.txt", Body=b"by hand")
     export = "--state", node.state, "--iam-export", tmp_path / "iam.zip"
-    assert losses(migrate(source, node, "gaps", *export, "--delete", status=1)) == found
+    assert (
+        losses(migrate(source, node, "gaps", *export, "--delete", "--accept-source", status=1))
+        == found
+    )
     assert keys_in(s3, "gaps") == {"readable", "compressed.txt"}
 
 

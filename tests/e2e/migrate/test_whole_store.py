@@ -13,6 +13,7 @@ from s3.objects.imports import ACTS_AS
 from tests.e2e.migrate.whole_store import (
     WHOLE,
     add_application,
+    as_owner,
     changes_of,
     copy_store,
     new_store,
@@ -21,6 +22,7 @@ from tests.e2e.migrate.whole_store import (
     read_store,
     refusal,
     relay,
+    restore,
     signed_by,
     subjects,
 )
@@ -49,7 +51,7 @@ def test_secrets_are_neither_sent_nor_stored_in_the_clear_and_both_sides_log_the
     send_request(store.state, iam.SetPassword("app", "a long password 123"))
     with relay(store) as (source_url, read), relay(backup) as (target_url, written):
         migrate(store, backup, *WHOLE, source_url=source_url, target_url=target_url)
-    assert outcome(backup, stores.pair, "data") == "allowed"
+    assert outcome(backup, stores.pair, "data") == "AccessDenied"  # and not an unknown key
     stored = b"".join(path.read_bytes() for path in backup.root.rglob("*") if path.is_file())
     assert stores.pair.access_key.encode() not in read + written
     for secret in stores.pair.secret_key, store.secret_key, "$argon2":
@@ -90,8 +92,11 @@ def test_a_store_that_was_formed_anew_does_not_empty_its_backup(stores, tmp_path
         add_application(new, "app", "sales")  # as its declaration would
         assert "nothing was changed" in refusal(new, backup, *WHOLE)
         assert read_store(backup, [stores.pair]) == kept
+        assert "storectl restore" in refusal(backup, new, *WHOLE, "--accept-source")
 
-        copy_store(backup, new, "--accept-source")
+    with new_store(tmp_path / "blank") as new:
+        copy_store(backup, new)
+        assert "nothing was changed" in refusal(new, backup, *WHOLE)
         copy_store(new, backup, "--accept-source")
         send_request(new.state, iam.RemoveAccessKey(stores.pair.access_key))
         assert "nothing was changed" in refusal(backup, new, *WHOLE)
@@ -99,7 +104,7 @@ def test_a_store_that_was_formed_anew_does_not_empty_its_backup(stores, tmp_path
         assert outcome(backup, stores.pair, "data") == "InvalidAccessKeyId"
 
 
-def test_a_namesake_does_not_get_the_grants_of_a_removed_user(stores):
+def test_a_namesake_does_not_get_the_grants_of_a_removed_user(stores, tmp_path):
     store, backup = stores.store, stores.backup
     add_application(store, "ann")
     principal = {"AWS": "arn:aws:iam::root:user/ann"}
@@ -108,7 +113,10 @@ def test_a_namesake_does_not_get_the_grants_of_a_removed_user(stores):
     send_request(store.state, iam.RemoveUser("ann"))
     namesake = add_application(store, "ann")
     copy_store(store, backup)
-    assert outcome(backup, namesake, "data") == "AccessDenied"
+    with new_store(tmp_path / "new") as new:
+        restore(backup, new)
+        assert outcome(new, namesake, "data") == "AccessDenied"
+        assert outcome(new, stores.pair, "data") == "allowed"
 
 
 def test_quotas_and_former_defaults_do_not_affect_the_copies(stores):
@@ -133,7 +141,7 @@ def test_what_is_not_copied_is_named(stores):
     stores.s3.put_bucket_logging(Bucket="data", BucketLoggingStatus=logging)
     assert subjects(copy_store(store, backup, status=1)) == ["logging"]
     copy_store(store, backup, "--skip-connections")
-    with closing(connect(signed_by(backup, stores.pair))) as s3:
+    with closing(as_owner(backup)) as s3:
         assert "LoggingEnabled" not in s3.get_bucket_logging(Bucket="data")
     send_request(store.state, iam.CreateAccessKey("app", backup.access_key))
     report = copy_store(store, backup, "--skip-connections", status=1)
@@ -153,7 +161,7 @@ def test_passwords_and_providers_reach_a_store_with_gateways(stores, tmp_path):
     with running_node(tmp_path / "large", drives=3, arguments=arguments) as target:
         copy_store(store, target)
         assert changes_of(copy_store(store, target)) == {}
-        assert read_store(target, [stores.pair]) == read_store(store, [stores.pair])
+        assert read_store(target, []) == read_store(store, [])
         signed_in(target, user="app", password=password).close()
 
 
@@ -187,7 +195,9 @@ def test_an_incomplete_restore_is_not_copied_over_its_backup(stores, tmp_path):
     copy_store(stores.store, stores.backup)
     with running_node(tmp_path / "new", drives=1) as new:  # it encrypts nothing yet
         copy_store(stores.backup, new, status=1)
-        report = copy_store(new, stores.backup, "--accept-source", status=1)
-    assert any("has not ended" in finding["reason"] for finding in report["findings"])
-    with closing(connect(signed_by(stores.backup, stores.pair))) as s3:
+        assert "has not ended" in refusal(new, stores.backup, *WHOLE, "--accept-source")
+        assert outcome(new, stores.pair, "data") == "AccessDenied"
+        assert "secret" in restore(stores.backup, new, "--accept-data-loss", status=1)
+        assert outcome(new, stores.pair, "data") == "allowed"
+    with closing(as_owner(stores.backup)) as s3:
         assert s3.get_object(Bucket="data", Key="secret")["Body"].read() == b"x"

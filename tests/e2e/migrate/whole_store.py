@@ -16,8 +16,9 @@ from botocore.exceptions import ClientError
 
 from cli.client import send_request
 from cluster.admin.api import buckets, groups, iam, providers, roles
-from cluster.admin.api.backup import ListBucketOutlines
+from cluster.admin.api.backup import GetStoreDescription, ListBucketOutlines
 from cluster.admin.api.base import AdminError
+from cluster.admin.api.snapshots import ListSnapshots
 from s3.objects.imports import ACTS_AS
 from tests.support.e2e.node import NodeProcess, running_node
 from tests.support.migrate.stores import (
@@ -60,6 +61,44 @@ def new_store(directory, settings=None):
 
 def copy_store(source, target, *more, status=0):
     return migrate(source, target, *WHOLE, *more, status=status)
+
+
+def restoration(backup, store, *arguments):
+    """Like `migration`, for `storectl restore` with the variables of the job."""
+    command = migration(store, backup)
+    command["args"][-3:] = "restore", backup.endpoint, store.endpoint
+    command["args"] += arguments
+    return command
+
+
+def restore(backup, store, *arguments, status=0):
+    """Returns the output of `storectl restore`, on one line."""
+    done = run_to_end(restoration(backup, store, *arguments, "--yes"))
+    assert done.returncode == status, done.stdout + done.stderr
+    return " ".join((done.stdout + done.stderr).split())
+
+
+def list_runs(backup, bucket):
+    """Returns the name under which each run of a bucket is read, by its own name."""
+    (listed,) = send_request(backup.state, ListSnapshots(bucket)).buckets
+    return {run.name: run.readable_as for run in listed.snapshots if run.kind == "backup"}
+
+
+def as_owner(node, account="sales"):
+    """Returns a client with the root key, which acts as an account."""
+    ids = send_request(node.state, GetStoreDescription()).owner_ids
+    (owner_id,) = (one for one in ids if one.partition(":")[0] == account)
+    s3 = connect(node)
+    s3.meta.events.register(
+        "before-sign", lambda request, **_: request.headers.add_header(ACTS_AS, owner_id)
+    )
+    return s3
+
+
+def read_objects(s3, bucket):
+    pages = s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
+    keys = [entry["Key"] for page in pages for entry in page.get("Contents", ())]
+    return {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys}
 
 
 def kill_when(source, target, has_progressed, *more):
@@ -114,6 +153,35 @@ def relay(node, change=bytes, change_requests=bytes):
             yield f"http://127.0.0.1:{server.server_address[1]}", seen
         finally:
             server.shutdown()
+
+
+def reached_at(url, node):
+    return SimpleNamespace(endpoint=url, access_key=node.access_key, secret_key=node.secret_key)
+
+
+@contextmanager
+def paused_copy(source, target, is_due, *more):
+    """Yields a backup or a restore that waits before the first request which `is_due`, or None without one."""
+    paused, released = threading.Event(), threading.Event()
+
+    def hold(data):
+        if not paused.is_set() and is_due(data):
+            paused.set()
+            released.wait()
+        return data
+
+    with relay(target, change_requests=hold) as (url, _):
+        behind = reached_at(url, target)
+        with subprocess.Popen(
+            **migration(source, behind, *WHOLE, "--parallel=1", *more)
+        ) as command:
+            try:
+                while command.poll() is None and not paused.wait(0.02):
+                    pass
+                yield command if paused.is_set() else None
+            finally:
+                released.set()
+            command.communicate()
 
 
 def signed_by(node, pair):
@@ -312,11 +380,7 @@ def read_store(node, pairs):
 
 def _read_bucket(node, outline):
     name = outline.bucket
-    with closing(connect(node)) as s3:
-        s3.meta.events.register(
-            "before-sign",
-            lambda request, **_: request.headers.add_header(ACTS_AS, outline.owner_id),
-        )
+    with closing(as_owner(node, outline.owner_id.partition(":")[0])) as s3:
         acls = [s3.get_bucket_acl(Bucket=name)]
         for page in s3.get_paginator("list_object_versions").paginate(Bucket=name):
             for version in page.get("Versions", ()):
