@@ -26,6 +26,7 @@ from cluster.base.clock_trust import MAX_MARGIN_MS
 from cluster.base.errors import ConfigError, NotFoundError, UnavailableError
 from cluster.node.coordinator import Coordinator
 from cluster.state.secrets import KeyPair
+from ext.identity.backup_guard import BackupGuard
 from ext.identity.credentials import (
     BEARER_SEPARATOR,
     NodeCredential,
@@ -68,6 +69,7 @@ class Authenticator:
         self._check_serving = check_serving
         self._outage_actions = tuple(outage_actions)
         self._known: SizedCache[str, NodeCredential] = SizedCache(8 * MIB)  # by access key
+        self._backup_guard = BackupGuard(core)
 
     # -- verifying
 
@@ -78,6 +80,8 @@ class Authenticator:
         self._check_serving()
         session = self._check_token(access_key, token, has_begun=has_begun) if token else None
         holder = await self._core.credentials.find(session or access_key)
+        if holder is not None and holder.user and await self._is_mere_copy(session):
+            return None
         return self._credential(access_key, holder, session, token)
 
     async def find_bearer(self, bearer: str) -> NodeCredential | None:
@@ -86,7 +90,14 @@ class Authenticator:
         if session is None:
             return None
         holder = await self._core.credentials.find(session)
+        if holder is not None and holder.user and await self._is_mere_copy(session):
+            return None
         return self._credential(session.session_id, holder, session, token)
+
+    async def _is_mere_copy(self, session: Session | None) -> bool:
+        """Returns whether a user's credential is that of another store. Admin tokens are never copied."""
+        is_token = session is not None and session.kind == "token"
+        return not is_token and await self._backup_guard.is_backup()
 
     def find_without_quorum(self, access_key: str, token: str = "") -> NodeCredential | None:
         """Like `find`, but from what this process remembers, however old. It is only for the outage actions.

@@ -78,7 +78,7 @@ def test_a_folder_comes_back_two_runs_later_and_nothing_newer_is_lost(stores):
     for _ in range(2):
         copy_store(store, backup)
     assert snapshots_of(store) == []
-    assert outcome(backup, stores.pair, "data") == "AccessDenied"
+    assert outcome(backup, stores.pair, "data") == "InvalidAccessKeyId"
     for node, role in (store, "source"), (backup, "backup"):
         (age,) = node.status()["backups"]
         assert (age["role"], age["complete_ms"] is None) == (role, False)
@@ -184,8 +184,11 @@ def test_nobody_but_its_root_key_can_harm_the_backup(stores):
         root.create_bucket(Bucket="public")
         root.put_object(Bucket="public", Key="k", Body=b"", ACL="public-read")
     copy_store(store, backup)
-    assert outcome(backup, admin, "public") == "AccessDenied"
-    assert outcome(backup, admin, list_runs(backup, "public")["run-2"]) == "AccessDenied"
+    with (
+        closing(connect(signed_by(backup, admin))) as s3,
+        pytest.raises(ClientError, match="InvalidAccessKeyId"),
+    ):
+        s3.create_bucket(Bucket="squatted")
     assert httpx2.get(f"{backup.endpoint}/public/k", trust_env=False).status_code == 403
 
 

@@ -46,12 +46,16 @@ def stores(tmp_path):
             yield SimpleNamespace(store=store, backup=backup, pair=pair, s3=s3)
 
 
+def list_access_keys(node):
+    return [key.access_key for key in send_request(node.state, iam.ListAccessKeys()) if key.user]
+
+
 def test_secrets_are_neither_sent_nor_stored_in_the_clear_and_both_sides_log_the_run(stores):
     store, backup = stores.store, stores.backup
     send_request(store.state, iam.SetPassword("app", "a long password 123"))
     with relay(store) as (source_url, read), relay(backup) as (target_url, written):
         migrate(store, backup, *WHOLE, source_url=source_url, target_url=target_url)
-    assert outcome(backup, stores.pair, "data") == "AccessDenied"  # and not an unknown key
+    assert stores.pair.access_key in list_access_keys(backup)
     stored = b"".join(path.read_bytes() for path in backup.root.rglob("*") if path.is_file())
     assert stores.pair.access_key.encode() not in read + written
     for secret in stores.pair.secret_key, store.secret_key, "$argon2":
@@ -101,7 +105,7 @@ def test_a_store_that_was_formed_anew_does_not_empty_its_backup(stores, tmp_path
         send_request(new.state, iam.RemoveAccessKey(stores.pair.access_key))
         assert "nothing was changed" in refusal(backup, new, *WHOLE)
         copy_store(new, backup)
-        assert outcome(backup, stores.pair, "data") == "InvalidAccessKeyId"
+        assert list_access_keys(backup) == []
 
 
 def test_a_namesake_does_not_get_the_grants_of_a_removed_user(stores, tmp_path):
@@ -162,7 +166,9 @@ def test_passwords_and_providers_reach_a_store_with_gateways(stores, tmp_path):
         copy_store(store, target)
         assert changes_of(copy_store(store, target)) == {}
         assert read_store(target, []) == read_store(store, [])
-        signed_in(target, user="app", password=password).close()
+        with running_node(tmp_path / "new", drives=3, arguments=arguments) as new:
+            restore(target, new)
+            signed_in(new, user="app", password=password).close()
 
 
 def test_acls_are_compared_across_pages(stores):
