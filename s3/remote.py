@@ -31,6 +31,7 @@ from s3.remote_connection import EncodedRequest, RemoteConnection
 from s3.remote_stream import RemoteStream
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 
+REQUEST_ID = "x-amz-request-id"
 _CONNECT_SECONDS = 15.0
 _MAX_DOCUMENT_BYTES = 16 << 20
 # It includes the names that AWS allowed until 2018, and has no character with a meaning in a URL.
@@ -50,6 +51,9 @@ class RemoteError(Exception):
         self.code = code
         self.is_final = False  # `with_retries` must not repeat the request
         self.has_new_region = False  # the client now signs for the right one
+        self.is_unmarked = (
+            False  # it has neither an error document nor a request id, as a proxy's page
+        )
 
     @property
     def is_general(self) -> bool:
@@ -97,6 +101,7 @@ class RemoteResponse:
 
     headers: Mapping[str, str]
     body: AsyncIterator[bytes]
+    status: int = 200
 
 
 class _AdminError(msgspec.Struct, rename="pascal"):
@@ -160,8 +165,9 @@ class RemoteS3:
             if not 200 <= response.status < 300:
                 error = self._error(response.status, await self.read(body))
                 error.has_new_region = self.region != region
+                error.is_unmarked = error.code.startswith("HTTP ") and REQUEST_ID not in headers
                 raise error
-            yield RemoteResponse(headers, body)
+            yield RemoteResponse(headers, body, response.status)
         finally:
             body.connection = None
             if await connection.finish():  # noqa: ASYNC102 - shields itself

@@ -15,6 +15,13 @@ _ENCRYPTION = "x-amz-server-side-encryption"
 _KEY_ID = "x-amz-server-side-encryption-aws-kms-key-id"
 _BUCKET_KEY = "x-amz-server-side-encryption-bucket-key-enabled"
 _STORAGE_CLASS = "x-amz-storage-class"
+_LOCK = "x-amz-object-lock-"
+_EVENT_HOLD = f"{_LOCK}event-hold"
+_KNOWN_LOCKS = (f"{_LOCK}mode", f"{_LOCK}retain-until-date", f"{_LOCK}legal-hold", _EVENT_HOLD)
+_HELD_INSTEAD = (
+    "This version has an event hold, which does not exist here. Its copy has a legal hold instead. Extend its "
+    "retention before you release that."
+)
 
 
 def import_headers(version: ListedVersion, attributes: VersionAttributes) -> dict[str, str]:
@@ -52,6 +59,23 @@ def report_dropped(
         bucket.report("The source cannot send some of the metadata in headers.", key, version)
     for note in describe_dropped(headers):
         bucket.report(note, key, version, is_loss=False)
+    report_protections(bucket, key, version, headers)
+
+
+def has_event_hold(headers: Mapping[str, str]) -> bool:
+    """Returns whether AWS protects a version until an event, whatever the date of its retention is."""
+    return headers.get(_EVENT_HOLD) == "ON"
+
+
+def report_protections(
+    bucket: BucketMigration, key: str, version: ListedVersion, headers: Mapping[str, str]
+) -> None:
+    """Reports the kinds of Object Lock that do not exist here. A version may get them at any time."""
+    if has_event_hold(headers):
+        bucket.report(_HELD_INSTEAD, key, version)
+    for name in headers:
+        if name.startswith(_LOCK) and not name.startswith(_KNOWN_LOCKS):
+            bucket.report(f"The protection {name} does not exist here.", key, version)
 
 
 def describe_dropped(headers: Mapping[str, str]) -> Iterator[str]:

@@ -10,6 +10,7 @@ from functools import partial
 import attrs
 
 from cli.migrate.report import Finding
+from ext.remotes.answers import ABSENT, head
 from ext.remotes.listing import KeyListing, ListedKey, ListedVersion, list_key
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 
@@ -72,7 +73,7 @@ class CheckedListing:
             except RemoteError as error:
                 if error.is_transient or error.code == "NoSuchBucket":
                     raise
-                is_loss = error.status not in {404, 405, 501}  # otherwise there is no such listing
+                is_loss = error.status not in ABSENT  # otherwise there is no such listing
                 reason = f"{_UNCHECKED} {error}"
                 self._report(Finding(is_loss=is_loss, reason=reason, bucket=self._bucket))
                 self._is_checked = False
@@ -130,7 +131,7 @@ class CheckedListing:
         versions = await find_versions(self._server, self._bucket, key)
         newest = versions[-1] if versions and not versions[-1].is_marker else None
         try:
-            headers, _ = await self._server.call(RemoteRequest("HEAD", self._bucket, key))
+            headers = await head(self._server, RemoteRequest("HEAD", self._bucket, key))
         except RemoteError as error:
             if error.status not in {400, 404}:
                 raise
@@ -152,7 +153,7 @@ async def find_versions(server: RemoteS3, bucket: str, key: str) -> list[ListedV
     try:
         return await list_key(server, bucket, key, has_versions=False)
     except RemoteError as error:
-        if error.status not in {404, 405, 501} or error.code == "NoSuchBucket":
+        if error.status not in ABSENT or error.code == "NoSuchBucket":
             raise
         return []
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.plan import plan_key
 from cli.migrate.provenance import Provenance, judge_source
+from ext.remotes.answers import head
 from ext.remotes.listing import KeyListing, list_key
 from s3.buckets.provenance import USED
 from s3.objects.imports import CREATED_HEADER, PROVENANCE_HEADER, PROVENANCE_QUERY
@@ -66,15 +67,15 @@ async def list_used_buckets(run: Migration, names: Sequence[str]) -> list[str]:
 
 async def _head_target(run: Migration, name: str) -> Mapping[str, str] | None:
     """Returns the headers of HeadBucket, or None if the target does not have the bucket."""
+    request = RemoteRequest("HEAD", name)
     try:
-        headers, _ = await with_retries(partial(run.target.call, RemoteRequest("HEAD", name)))
+        return await with_retries(partial(head, run.target, request, is_storectl=True))
     except RemoteError as error:
         if error.status == 404:
             return None
         if not error.is_transient:
             await _is_target_empty(run, name)  # only the response to a GET has the reason
         raise
-    return headers
 
 
 async def _is_target_empty(run: Migration, name: str) -> bool:

@@ -7,6 +7,7 @@ import attrs
 from msgspec.structs import replace
 
 from cli.migrate.acls import report_grants
+from cli.migrate.attributes import report_protections
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
 from cli.migrate.plan import KeyPlan, placed_ids, plan_key, portable_id
@@ -278,6 +279,7 @@ async def _update(
     run = bucket.run
     stored = run.source.original(bucket.name, key, original)
     wanted = await stored.attributes(await stored.head(), has_lock=bucket.has_lock)
+    report_protections(bucket, key, original, wanted.headers)
     actual = await read_attributes(run.target, bucket.name, key, copy)
     has_other_metadata = not wanted.metadata.items() <= actual.metadata.items()
     if run.no_destruction and (has_other_metadata or wanted.tags != actual.tags):

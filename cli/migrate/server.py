@@ -8,6 +8,7 @@ from typing import NamedTuple
 import attrs
 import msgspec
 
+from cli.migrate.attributes import has_event_hold
 from cli.migrate.cross_check import CheckedListing, find_versions
 from cli.migrate.minio.detection import is_minio
 from cli.migrate.plan import portable_id
@@ -15,6 +16,7 @@ from cli.migrate.provenance import BucketBirth, Provenance
 from cli.migrate.report import Finding
 from cli.migrate.source import MigrationSource, OriginalVersion, SourceListing
 from ext.minio.values import MinioQuota
+from ext.remotes.answers import ABSENT, doubting_absence, head, parse_answer
 from ext.remotes.attributes import (
     VersionAttributes,
     date_ms,
@@ -37,6 +39,7 @@ from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteRequest, RemoteResponse, RemoteS3, with_retries
 
 _ABSENT_OR_MARKER = frozenset({404, 405})  # the statuses of a HEAD
+_ABSENT_WITHOUT_CONTENT = frozenset({"cors", "lifecycle", "website"})  # in Garage
 _CUSTOMER_KEY = (
     "The source refuses to send this version. That is normal if it is encrypted with a client's key (SSE-C); copy "
     "it with a program that has the key."
@@ -119,6 +122,10 @@ class ServerSource(MigrationSource):
         self._tag_counts.is_promised = await is_minio(self._server, buckets)
         return self._tag_counts.is_promised
 
+    async def is_aws(self, bucket: str, /) -> bool:
+        """Judges by the name that the server gives itself."""
+        return (await self._head_bucket(bucket)).get("server") == "AmazonS3"
+
     async def has_order_keys(self, bucket: str, /) -> bool:
         """Judges by whether the server takes imports."""
         return TAKES_IMPORTS in await self._head_bucket(bucket)
@@ -140,31 +147,32 @@ class ServerSource(MigrationSource):
         if self._listed is not None and self._listed.name == bucket:
             return self._listed.headers
         try:
-            headers, _ = await with_retries(
-                partial(self._server.call, RemoteRequest("HEAD", bucket))
-            )
+            return await with_retries(partial(head, self._server, RemoteRequest("HEAD", bucket)))
         except RemoteError as error:
             if error.is_transient:
                 raise
             return {}
-        return headers
 
     async def setting(self, bucket: str, name: str) -> Element | None:
-        """Takes a sub-resource that the server does not know for an absent one."""
+        """Takes a sub-resource that the server does not know for an absent one, but not a missing bucket."""
         if name == "versioning" and self._listed is not None and self._listed.name == bucket:
             return self._listed.versioning
-        request = RemoteRequest("GET", bucket, query={name: ""})
         try:
-            _, body = await with_retries(partial(self._server.call, request))
-            if not body.strip():
-                return None
-            if name == "policy" and not body.lstrip().startswith(b"<"):
-                return Element(name, body.decode(errors="replace"))
-            setting = self._server.parse(body)
+            return await with_retries(partial(self._read_setting, bucket, name))
         except RemoteError as error:
-            if error.status in {404, 405, 501}:
+            if error.status in ABSENT and error.code != "NoSuchBucket":
                 return None
             raise
+
+    async def _read_setting(self, bucket: str, name: str) -> Element | None:
+        with doubting_absence():
+            async with self._server.open(RemoteRequest("GET", bucket, query={name: ""})) as answer:
+                body = await self._server.read(answer.body)
+        if answer.status == 204 and name in _ABSENT_WITHOUT_CONTENT:
+            return None
+        if name == "policy" and body.lstrip().startswith(b"{"):
+            return Element(name, body.decode(errors="replace"))
+        setting = parse_answer(self._server, answer.headers, body)
         # A server that does not know the sub-resource may list the bucket instead.
         is_absent = setting.name == "ListBucketResult" or not any(map(_has_text, setting.children))
         return None if is_absent else setting
@@ -207,7 +215,7 @@ class ServerSource(MigrationSource):
         queries = [{}, *({"versionId": version_id} for version_id in ids if version_id)]
         for query in queries:
             try:
-                await self._server.call(RemoteRequest("HEAD", bucket, key, query))
+                await head(self._server, RemoteRequest("HEAD", bucket, key, query))
             except RemoteError as error:
                 if error.status not in _ABSENT_OR_MARKER:
                     raise
@@ -314,7 +322,9 @@ class _Original(OriginalVersion):
         if has_lock and "x-amz-object-lock-legal-hold" not in headers:
             hold = await read("legal-hold")
             lock = Lock(lock.mode, lock.until_ms, hold.get("Status") == "ON")
-        return VersionAttributes(headers, tags, lock if lock.mode else Lock(hold=lock.hold))
+        is_held = lock.hold or has_event_hold(headers)
+        lock = Lock(lock.mode, lock.until_ms, is_held) if lock.mode else Lock(hold=is_held)
+        return VersionAttributes(headers, tags, lock)
 
     async def part_sizes(self, count: int) -> Sequence[int]:
         sizes: list[int] = []
@@ -337,15 +347,17 @@ class _Original(OriginalVersion):
         """A server that does not know the sub-resource may send the object, and is recognized by its ETag."""
         request = RemoteRequest("GET", self._bucket, self._key, {"acl": "", **self._version.query})
         try:
-            async with self._server.open(request) as response:
-                if "etag" in response.headers and self._version.has_etag(response.headers["etag"]):
-                    return Element("")
-                body = await self._server.read(response.body)
+            with doubting_absence():
+                async with self._server.open(request) as response:
+                    headers = response.headers
+                    if "etag" in headers and self._version.has_etag(headers["etag"]):
+                        return Element("")
+                    body = await self._server.read(response.body)
         except RemoteError as error:
             if error.status not in {405, 501}:
                 raise
             return Element("")
-        return self._server.parse(body) if body.strip() else Element("")
+        return parse_answer(self._server, headers, body)
 
     async def verify(self) -> None:
         """Does nothing, because a server checks what it sends."""

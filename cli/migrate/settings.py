@@ -5,13 +5,14 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from cli.migrate.account_numbers import names_account_number, portable_denials
 from cli.migrate.acls import examine_acls
 from cli.migrate.attributes import portable_key_id
+from cli.migrate.aws_settings import report_aws_settings, without_event_hold
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.provenance import Provenance, setting_digest, weakens_lock
 from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
-from cli.migrate.source import MigrationSource
 from ext.minio.bucket_policies import translate_bucket_policy
 from s3.objects.imports import FIRST_PROVENANCE, SLASHES_HEADER, takes_ids
 from s3.policies.conditions import PolicyError
@@ -45,6 +46,10 @@ _CHANGED = (
     "replaces it."
 )
 _STRICTER = "This setting is stricter in the target, and stays so. --delete replaces it."
+_NUMBERED = (
+    "This policy names an account by its number, which would mean the default account here, so it is not copied. A "
+    "bucket without a policy gets only the Deny statements that name no number. Write the policy for this store."
+)
 _IDS_CHANGE = (
     "The target has not finished its upgrade, so null versions and the versions of MinIO get new ids. To keep them, "
     "run `storectl cluster upgrade` there first, and migrate into an empty bucket."
@@ -78,6 +83,7 @@ async def prepare_migration(bucket: BucketMigration) -> None:
     """Prepares a bucket for a run that copies only what S3 can express. Raises RemoteError."""
     await prepare_bucket(bucket)
     await _attempt(bucket, "acl", partial(examine_acls, bucket))
+    await _attempt(bucket, "settings of AWS", partial(report_aws_settings, bucket))
 
 
 async def prepare_bucket(bucket: BucketMigration) -> None:
@@ -87,12 +93,12 @@ async def prepare_bucket(bucket: BucketMigration) -> None:
     """
     run = bucket.run
     name = bucket.name
-    wanted = await _versioning(run.source, name)
+    wanted = _status_of(await run.source.setting(name, "versioning"))
     lock = await run.source.setting(name, "object-lock")
     has_lock = lock is not None and lock.get("ObjectLockEnabled") == "Enabled"
     if not (run.is_dry_run or bucket.is_known):
         await _create_bucket(bucket)
-    status = await _versioning(ServerSource(run.target), name)
+    status = _status_of(await _read_target(run, name, "versioning"))
     if not run.is_dry_run and (wanted or status):
         await _prepare_versioning(bucket, status, wanted or status)
     if not run.is_dry_run and has_lock and await _read_target(run, name, "object-lock") is None:
@@ -169,6 +175,8 @@ async def copy_versioning(bucket: BucketMigration) -> None:
             _report(run, name, "versioning", _STRICTER, is_loss=False)
         else:
             await _set_versioning(run, name, "Suspended")
+    if "Enabled" in {versioning.get("MfaDelete"), versioning.get("MFADelete")}:
+        _report(run, name, "versioning", "MFA delete does not exist here. Use Object Lock instead.")
     if versioning.all("ExcludedPrefixes") or versioning.get("ExcludeFolders") == "true":
         reason = "Prefixes cannot be excluded from versioning here. Use a lifecycle rule for their old versions."
         _report(run, name, "versioning", reason)
@@ -183,8 +191,8 @@ async def _copy_setting(bucket: BucketMigration, setting: str) -> None:
     if setting in _NOT_PORTABLE and not (setting == "notification" and run.shares_targets):
         _report(run, name, setting, "This setting names other systems, and is not copied.")
         return
-    if wanted is not None and setting == "policy" and run.is_from_minio:
-        wanted = await _translate_policy(run, name, wanted.text)
+    if wanted is not None:
+        wanted = await _portable_part(run, name, setting, wanted)
         if wanted is None:
             return
     actual = await _read_target(run, name, setting)
@@ -195,6 +203,27 @@ async def _copy_setting(bucket: BucketMigration, setting: str) -> None:
     if (known := bucket.provenance) is not None:
         digests = {**known.settings, setting: setting_digest(actual)}
         bucket.provenance = replace(known, settings=digests)
+
+
+async def _portable_part(
+    run: Migration, name: str, setting: str, original: Element
+) -> Element | None:
+    """Returns what has the same meaning here, and reports the rest. With None, the target's setting stays."""
+    if setting == "object-lock" and (lock := without_event_hold(original)) != original:
+        _report(run, name, setting, "A default event hold does not exist here, and is not copied.")
+        return lock
+    if setting != "policy":
+        return original
+    policy = await _translate_policy(run, name, original.text) if run.is_from_minio else original
+    if policy is None or not names_account_number(policy.text):
+        return policy
+    if await run.source.has_order_keys(name):  # a storectl gives numbers the same meaning
+        return policy
+    _report(run, name, setting, _NUMBERED)
+    denials = portable_denials(policy.text)
+    if denials and await _read_target(run, name, setting) is None:
+        return Element(setting, denials)
+    return None
 
 
 async def _change(
@@ -260,7 +289,7 @@ async def _ignore_public_acls(run: Migration, name: str) -> None:
 
 
 async def _translate_policy(run: Migration, name: str, text: str) -> Element | None:
-    has_versions = bool(await _versioning(run.source, name))
+    has_versions = bool(_status_of(await run.source.setting(name, "versioning")))
     try:
         policy = translate_bucket_policy(text, name, has_versions=has_versions)
     except PolicyError as error:
@@ -299,9 +328,8 @@ async def _copy_lifecycle(run: Migration, name: str, original: Element) -> None:
             _report(run, name, subject, f"This rule was not copied. {error}")
 
 
-async def _versioning(store: MigrationSource, name: str) -> str:
+def _status_of(versioning: Element | None) -> str:
     """Returns "Enabled", "Suspended", or "" for a bucket that never had versions."""
-    versioning = await store.setting(name, "versioning")
     if versioning is None:
         return ""
     return versioning.get("Status") or ""
@@ -313,7 +341,12 @@ async def _set_versioning(run: Migration, name: str, status: str) -> None:
 
 
 async def _read_target(run: Migration, name: str, setting: str) -> Element | None:
-    return await ServerSource(run.target).setting(name, setting)
+    try:
+        return await ServerSource(run.target).setting(name, setting)
+    except RemoteError as error:
+        if run.is_dry_run and error.code == "NoSuchBucket":
+            return None
+        raise
 
 
 async def _write(run: Migration, name: str, setting: str, body: bytes) -> None:

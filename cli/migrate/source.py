@@ -79,6 +79,10 @@ class MigrationSource(abc.ABC):
     async def is_minio(self, buckets: Sequence[str], /) -> bool:
         """Returns whether the store is MinIO, given some of its buckets."""
 
+    async def is_aws(self, _bucket: str, /) -> bool:
+        """Returns whether the store is Amazon S3."""
+        return False
+
     @abc.abstractmethod
     async def has_order_keys(self, bucket: str, /) -> bool:
         """Returns whether the version ids are those of storectl."""

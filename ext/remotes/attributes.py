@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 import attrs
 
+from ext.remotes.answers import doubting_absence, parse_answer
 from ext.remotes.listing import ListedVersion
 from s3.objects.lock import Lock, date_text
 from s3.objects.tags import tagging_xml
@@ -95,16 +96,18 @@ async def read_subresource(
     server: RemoteS3, request: RemoteRequest, name: str, headers: Mapping[str, str]
 ) -> Element:
     """Returns a document about the version with these headers. It is empty if there is no such thing."""
+    request = attrs.evolve(request, query={name: "", **request.query})
     try:
-        async with server.open(attrs.evolve(request, query={name: "", **request.query})) as answer:
-            # A server that does not know the sub-resource may send the object instead.
-            if "last-modified" in answer.headers and all(
-                answer.headers.get(header) == headers.get(header)
-                for header in ("content-length", "last-modified")
-            ):
-                return Element("")
-            body = await server.read(answer.body)
-        return server.parse(body) if body.strip() else Element("")
+        with doubting_absence():
+            async with server.open(request) as answer:
+                # A server that does not know the sub-resource may send the object instead.
+                if "last-modified" in answer.headers and all(
+                    answer.headers.get(header) == headers.get(header)
+                    for header in ("content-length", "last-modified")
+                ):
+                    return Element("")
+                body = await server.read(answer.body)
+        return parse_answer(server, answer.headers, body)
     except RemoteError as error:
         if error.status == 501 or error.code in {"NoSuchObjectLockConfiguration", "NoSuchTagSet"}:
             return Element("")

@@ -9,6 +9,7 @@ import attrs
 import msgspec
 
 from cluster.objects.model import NULL
+from ext.remotes.answers import doubting_absence, parse_answer
 from s3.objects.imports import (
     DIGEST_ELEMENT,
     DIGESTS_HEADER,
@@ -23,6 +24,8 @@ from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, listed_key, with_retries
 
 _FULL_PAGE = 1000  # entries
+_LONGEST_LOOP = 100  # pages
+_ENTRIES = frozenset({"Version", "DeleteMarker", "Contents"})
 
 
 class ListedVersion(msgspec.Struct, frozen=True, kw_only=True):
@@ -95,6 +98,10 @@ class KeyListing:
     _has_versions: bool = True
     _wants_digests: bool = False
     _position: dict[str, str] | None = attrs.field(factory=dict)  # None after the last page
+    _recent_positions: deque[dict[str, str]] = attrs.field(
+        factory=lambda: deque(maxlen=_LONGEST_LOOP)
+    )
+    _asks_for_encoding: bool = True
     _unfinished: dict[str, list[ListingEntry]] = attrs.field(factory=dict)
     _keys: deque[tuple[str, list[ListingEntry]]] = attrs.field(factory=deque)
 
@@ -122,17 +129,24 @@ class KeyListing:
 
     async def _read_page(self, position: dict[str, str]) -> None:
         kind = {"versions": ""} if self._has_versions else {"list-type": "2"}
-        query = {"encoding-type": "url", "max-keys": str(self._page_size), "prefix": self._prefix}
+        query = {"max-keys": str(self._page_size), "prefix": self._prefix}
+        if self._asks_for_encoding:
+            query["encoding-type"] = "url"
         headers = {}
         if self._wants_digests and self._server.is_storectl:
             headers[DIGESTS_HEADER] = "true"
         request = RemoteRequest("GET", self._bucket, query=kind | query | position, headers=headers)
         try:
-            page = await self._server.document(request)
+            with doubting_absence():
+                page = parse_answer(self._server, *await self._server.call(request))
         except RemoteError as error:
             if error.status != 501 or not self._has_versions:
                 raise
             self._has_versions = False
+            return
+        if self._asks_for_encoding and _has_ambiguous_keys(page):
+            self._asks_for_encoding = False
+            await self._read_page(position)
             return
         if page.name == "ListBucketResult" and page.all("Contents"):  # it ignores ?versions
             self._has_versions = False
@@ -143,11 +157,11 @@ class KeyListing:
 
     def _add_page(self, page: Element) -> None:
         """Raises ValueError."""
-        if not page.name.startswith("List"):
-            raise ValueError(f"the response is a {page.name}")
+        if not (page.name.startswith("List") and (page.all("IsTruncated") or page.all("Name"))):
+            raise ValueError(f"the response is a {page.name or 'blank'}")
         last_key = ""
         for entry in page.children:
-            if entry.name in {"Version", "DeleteMarker", "Contents"}:
+            if entry.name in _ENTRIES:
                 last_key = listed_key(page, entry, "Key")
                 if not last_key:  # a request for it would address the bucket
                     raise ValueError("a key is empty")
@@ -155,8 +169,10 @@ class KeyListing:
                 listed = ListingEntry(_version_of(entry), is_latest)
                 self._unfinished.setdefault(last_key, []).append(listed)
         position = self._next_position(page, last_key)
-        if position is not None and (position == self._position or not all(position.values())):
-            raise ValueError("it does not advance")
+        if position is not None:
+            if position in self._recent_positions or not all(position.values()):
+                raise ValueError("it does not advance")
+            self._recent_positions.append(position)
         self._position = position
         # The last key may continue on the next page. If delete markers are listed apart, another key may come last.
         marker = (position or {}).get("key-marker", "")
@@ -166,15 +182,24 @@ class KeyListing:
                 self._keys.append((key, self._unfinished.pop(key)))
 
     def _next_position(self, page: Element, last_key: str) -> dict[str, str] | None:
-        if page.get("IsTruncated") != "true":
+        if (page.get("IsTruncated") or "").lower() != "true":
             return None
         if not self._has_versions:
-            token = page.get("NextContinuationToken")
-            return {"continuation-token": token} if token else {"marker": last_key}
-        position = {"key-marker": listed_key(page, page, "NextKeyMarker")}
-        if version_id := page.get("NextVersionIdMarker"):
-            position["version-id-marker"] = version_id
-        return position
+            if token := page.get("NextContinuationToken"):
+                return {"continuation-token": token}
+            return {"marker": last_key or listed_key(page, page, "NextMarker")}
+        # Ceph and older releases of Swift encode the keys, but not the marker.
+        is_plain = page.child("NextKeyMarker").text == last_key
+        marker = last_key if is_plain else listed_key(page, page, "NextKeyMarker")
+        if version_id := page.get("NextVersionIdMarker") or self._last_version_id(marker):
+            return {"key-marker": marker, "version-id-marker": version_id}
+        return {"key-marker": marker}
+
+    def _last_version_id(self, key: str) -> str:
+        """Older releases of Ceph name only the key, and a page that follows a key skips the rest of its versions."""
+        entries = self._unfinished.get(key)
+        version_id = entries[-1].version.version_id if entries else NULL
+        return "" if version_id == NULL else version_id
 
 
 def order_versions(key: str, entries: Sequence[ListingEntry], *, is_ordered: bool) -> ListedKey:
@@ -221,6 +246,12 @@ async def list_key(
         message = "it shows several current versions or none, or one id for two versions"
         raise RemoteError(server.url, 200, "ContradictoryListing", message)
     return first.versions
+
+
+def _has_ambiguous_keys(page: Element) -> bool:
+    """Older releases of Ceph encode the keys without saying so, whereas Riak CS ignores the request for that."""
+    keys = (entry.child("Key").text for entry in page.children if entry.name in _ENTRIES)
+    return page.get("EncodingType") != "url" and any("%" in key for key in keys)
 
 
 def _version_of(entry: Element) -> ListedVersion:

@@ -64,7 +64,7 @@ async def read_one_moment(
     try:
         await hold_during(side, snapshot, partial(work, snapshot.readable_as))
     finally:
-        await release(side, snapshot)
+        await release(side, snapshot)  # noqa: ASYNC102 - it shields itself
     return ""
 
 

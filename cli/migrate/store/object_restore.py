@@ -97,7 +97,7 @@ class ObjectRestore:
         try:
             await read_run(self._run, self._backup, self._name, self._chosen, self._print_keys)
         except BaseException:
-            await self.abandon()
+            await self.abandon()  # noqa: ASYNC102 - it shields itself
             raise
 
     async def _examine_bucket(self) -> None:
@@ -172,7 +172,7 @@ class ObjectRestore:
             try:
                 await hold_during(self._store, before, add)
             finally:
-                await self.abandon()
+                await self.abandon()  # noqa: ASYNC102 - it shields itself
 
     async def _add(self, read_as: str) -> None:
         source = ServerSource(self._backup.server, {self._into: read_as})
