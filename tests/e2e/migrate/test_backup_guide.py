@@ -16,8 +16,8 @@ from tests.support.programs import require
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 PROGRAMS = Path(sys.executable).parent
-(KEYS,) = blocks_of("back-up-objects", "ini")
-FOLDER, RESTORE, ACCEPT, BACK_UP = blocks_of("back-up-objects", "sh")
+KEYS, _ = blocks_of("back-up-objects", "ini")
+FOLDER, RESTORE, ACCEPT, BACK_UP, *_ = blocks_of("back-up-objects", "sh")
 CONFIRMED = " --yes --env-file /etc/storectl/backup.env"
 # The guide of version 2.1 has exchanged the sides.
 OLD_RESTORE = """. /etc/storectl/backup.env
