@@ -51,9 +51,8 @@ class RemoteError(Exception):
         self.code = code
         self.is_final = False  # `with_retries` must not repeat the request
         self.has_new_region = False  # the client now signs for the right one
-        self.is_unmarked = (
-            False  # it has neither an error document nor a request id, as a proxy's page
-        )
+        self.is_blank = False  # the response has no body
+        self.is_unmarked = False  # it has neither an error document nor a request id
 
     @property
     def is_general(self) -> bool:
@@ -163,7 +162,9 @@ class RemoteS3:
                 headers[name] = f"{headers[name]},{value}" if name in headers else value
             self.is_storectl |= TAKES_IMPORTS in headers
             if not 200 <= response.status < 300:
-                error = self._error(response.status, await self.read(body))
+                content = await self.read(body)
+                error = self._error(response.status, content)
+                error.is_blank = not content
                 error.has_new_region = self.region != region
                 error.is_unmarked = error.code.startswith("HTTP ") and REQUEST_ID not in headers
                 raise error

@@ -39,7 +39,7 @@ from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteRequest, RemoteResponse, RemoteS3, with_retries
 
 _ABSENT_OR_MARKER = frozenset({404, 405})  # the statuses of a HEAD
-_ABSENT_WITHOUT_CONTENT = frozenset({"cors", "lifecycle", "website"})  # in Garage
+_BLANK_IN_GARAGE = frozenset({"cors", "lifecycle", "website"})
 _CUSTOMER_KEY = (
     "The source refuses to send this version. That is normal if it is encrypted with a client's key (SSE-C); copy "
     "it with a program that has the key."
@@ -165,17 +165,34 @@ class ServerSource(MigrationSource):
             raise
 
     async def _read_setting(self, bucket: str, name: str) -> Element | None:
-        with doubting_absence():
-            async with self._server.open(RemoteRequest("GET", bucket, query={name: ""})) as answer:
-                body = await self._server.read(answer.body)
-        if answer.status == 204 and name in _ABSENT_WITHOUT_CONTENT:
+        answer = await self._get_setting(bucket, name)
+        if answer is None:
+            # A proxy may give the same answer, so it counts only if it is repeated while the server is there.
+            await head(self._server, RemoteRequest("HEAD", bucket))
+            answer = await self._get_setting(bucket, name)
+        if answer is None:
             return None
+        headers, body = answer
         if name == "policy" and body.lstrip().startswith(b"{"):
             return Element(name, body.decode(errors="replace"))
-        setting = parse_answer(self._server, answer.headers, body)
+        setting = parse_answer(self._server, headers, body)
         # A server that does not know the sub-resource may list the bucket instead.
         is_absent = setting.name == "ListBucketResult" or not any(map(_has_text, setting.children))
         return None if is_absent else setting
+
+    async def _get_setting(self, bucket: str, name: str) -> tuple[Mapping[str, str], bytes] | None:
+        """Returns the headers and the body, or None for the blank answer by which Garage shows absence."""
+        may_be_blank = name in _BLANK_IN_GARAGE and not self._server.is_storectl
+        request = RemoteRequest("GET", bucket, query={name: ""})
+        with doubting_absence():
+            try:
+                async with self._server.open(request) as answer:
+                    body = await self._server.read(answer.body)
+            except RemoteError as error:
+                if may_be_blank and error.status == 404 and error.is_blank:
+                    return None
+                raise
+        return None if may_be_blank and answer.status == 204 else (answer.headers, body)
 
     async def quota_bytes(self, bucket: str) -> int:
         """Asks MinIO's admin API."""

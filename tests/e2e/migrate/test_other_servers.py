@@ -140,6 +140,16 @@ def test_an_answer_of_a_proxy_removes_no_setting(node, s3):
             assert statements_of(s3, "proxied") == [denial]
 
 
+def test_a_blank_answer_as_of_garage_counts_only_if_it_is_repeated(node, s3):
+    rule = "<AllowedMethod>GET</AllowedMethod><AllowedOrigin>*</AllowedOrigin>"
+    other = OtherServer(settings={"cors": nested("CORSConfiguration", nested("CORSRule", rule))})
+    with serving(other) as source:
+        migrate(source, node, "blank")
+        other.outage["cors"] = 404, "", {}
+        migrate(source, node, "blank", "--delete")
+    assert s3.get_bucket_cors(Bucket="blank")["CORSRules"]
+
+
 def test_another_document_is_no_empty_listing(node, s3):
     other = OtherServer()
     with serving(other) as source:
