@@ -157,7 +157,7 @@ class KeyListing:
 
     def _add_page(self, page: Element) -> None:
         """Raises ValueError."""
-        if not (page.name.startswith("List") and (page.all("IsTruncated") or page.all("Name"))):
+        if not _is_listing(page):
             raise ValueError(f"the response is a {page.name or 'blank'}")
         last_key = ""
         for entry in page.children:
@@ -246,6 +246,13 @@ async def list_key(
         message = "it shows several current versions or none, or one id for two versions"
         raise RemoteError(server.url, 200, "ContradictoryListing", message)
     return first.versions
+
+
+def _is_listing(page: Element) -> bool:
+    """Some servers give the root element a name of their own."""
+    if page.name in {"ListBucketResult", "ListVersionsResult"}:
+        return True
+    return page.name.startswith("List") and bool(page.all("IsTruncated") or page.all("Name"))
 
 
 def _has_ambiguous_keys(page: Element) -> bool:
