@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 _READABLE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
-TRUST = click.option(
+TRUSTED_FILES = click.option(
     "--trust",
     type=_READABLE,
     multiple=True,
@@ -78,7 +78,7 @@ _KEPT_DAYS = 30
     type=_READABLE,
     help="A file with its secret key (or the secret key in STORECTL_SECRET_KEY).",
 )
-@TRUST
+@TRUSTED_FILES
 @PARALLEL
 @click.option(
     "--delete",

@@ -10,7 +10,7 @@ import click
 from cli import exits
 from cli.commands.options import JSON, YES, parse_duration, parse_local_date
 from cli.exits import exit_on_error, fail
-from cli.migrate_command import PARALLEL, TRUST, parse_url
+from cli.migrate_command import PARALLEL, TRUSTED_FILES, parse_url
 from cluster.state.input_files import read_text
 
 _JOB_FILE = Path("/etc/storectl/backup.env")
@@ -29,9 +29,14 @@ _OF_BACKUP = ("STORECTL_ACCESS_KEY", "STORECTL_SECRET_KEY")
     "--as-of",
     metavar="TIME",
     help="Use the last complete run before this time: an age such as 2d, or a date such as '2026-03-01 14:30' in the "
-    "time zone of this machine. The default is what the backup has now.",
+    "time zone of this machine. The default is the last complete run.",
 )
-@click.option("--run", "run_name", metavar="NAME", help="Use this run, even an incomplete one.")
+@click.option(
+    "--run",
+    "run_name",
+    metavar="NAME",
+    help="Use this run, even an incomplete one, or `now` for all that the backup has now.",
+)
 @click.option(
     "--into", metavar="BUCKET", help="Restore into this bucket, which is created if necessary."
 )
@@ -47,7 +52,7 @@ _OF_BACKUP = ("STORECTL_ACCESS_KEY", "STORECTL_SECRET_KEY")
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help=f"The job's file with both root key pairs. The default is the environment if that has them, or {_JOB_FILE}.",
 )
-@TRUST
+@TRUSTED_FILES
 @PARALLEL
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="Show the runs and the whole plan.")
 @YES
@@ -81,12 +86,18 @@ def restore_command(
     """
     # Other commands, and the help, need not wait for Trio.
     from cli.migrate.run import open_server  # noqa: PLC0415
-    from cli.migrate.store.additions import Selection  # noqa: PLC0415
+    from cli.migrate.store.additions import RestoredKeys  # noqa: PLC0415
     from cli.migrate.store.object_restore import RestoreOptions  # noqa: PLC0415
-    from cli.migrate.store.restoring import restore  # noqa: PLC0415
+    from cli.migrate.store.restoring import run_restore  # noqa: PLC0415
+    from cli.migrate.store.runs import NOW  # noqa: PLC0415
 
     _check_usage(
-        bucket, prefix=prefix, key=key, run=run_name, into=into, only_missing=only_missing or None
+        bucket,
+        prefix=prefix,
+        key=key,
+        run=None if run_name == NOW else run_name,
+        into=into,
+        only_missing=only_missing or None,
     )
     if as_of is not None and run_name is not None:
         raise click.UsageError("give --as-of or --run, and not both")
@@ -98,7 +109,7 @@ def restore_command(
     options = RestoreOptions(
         bucket=bucket,
         into=into,
-        selection=Selection(key or prefix or "", key is not None, only_missing),
+        selection=RestoredKeys(key or prefix or "", key is not None, only_missing),
         as_of_ms=None if as_of is None else _parse_time(as_of, backup.now()),
         run_name=run_name,
         accepts_loss=accepts_loss,
@@ -107,7 +118,7 @@ def restore_command(
         yes=yes,
         as_json=as_json,
     )
-    restore(backup, store, options)
+    run_restore(backup, store, options)
 
 
 def _check_usage(bucket: str | None, **of_bucket: object) -> None:

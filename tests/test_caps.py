@@ -11,7 +11,7 @@ import click
 from cli.main import main
 from cluster.state.config import Config
 
-MAX_COMMANDS = 222  # with the groups
+MAX_COMMANDS = 229  # with the groups
 MAX_SETTINGS = 71
 
 

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from cli.declared.steps import DeclaredValue, PlanStep
 from cluster.access.ledger import (
+    NO_LONGER_DECLARED,
     UNKNOWN,
-    WITHDRAWN,
     AppliedValue,
-    Ledger,
+    DeclarationLedger,
     ValueDigest,
-    digest_of,
+    digest_declared,
     succeed,
 )
 
@@ -26,7 +26,7 @@ _CREDENTIALS = frozenset({"password", "secret"})
 _HARMLESS = frozenset({"dedup", "details", "quota", "hours", "snapshot_schedule", "tags"})
 
 
-class Verdict(enum.Enum):
+class LedgerVerdict(enum.Enum):
     """What a node does with a step."""
 
     DUE = enum.auto()  # the file has changed, so the node takes it
@@ -50,22 +50,22 @@ class FileValues:
             if declared.field in _CREDENTIALS and declared.value is not None:
                 self._credentials.add(value.path)
 
-    def judge(self, ledger: Ledger, steps: Sequence[PlanStep]) -> list[Verdict]:
+    def judge(self, ledger: DeclarationLedger, steps: Sequence[PlanStep]) -> list[LedgerVerdict]:
         """Returns the verdict on each step."""
         verdicts = []
         absent: set[str] = set()
         for step in steps:
             verdict = self._judge_step(ledger, step)
-            if verdict is Verdict.DUE and step.subject in absent:
-                verdict = Verdict.CONFLICTING
-            if verdict is Verdict.DUE and step.is_destructive:
-                verdict = Verdict.DESTRUCTIVE
-            if verdict is not Verdict.DUE and step.verb == "create":
+            if verdict is LedgerVerdict.DUE and step.subject in absent:
+                verdict = LedgerVerdict.CONFLICTING
+            if verdict is LedgerVerdict.DUE and step.is_destructive:
+                verdict = LedgerVerdict.DESTRUCTIVE
+            if verdict is not LedgerVerdict.DUE and step.verb == "create":
                 absent.add(step.subject)
             verdicts.append(verdict)
         return verdicts
 
-    def record(self, ledger: Ledger, undone: Iterable[PlanStep]) -> Ledger:
+    def record(self, ledger: DeclarationLedger, undone: Iterable[PlanStep]) -> DeclarationLedger:
         """Returns the ledger with the values of the file, except those of the steps that are still to be taken."""
         waiting = {self._paths[step.subject, field] for step in undone for field in step.fields}
         values = dict(ledger.values)
@@ -78,33 +78,35 @@ class FileValues:
                 values[path] = succeed(old, value.digest, value.members, (self._node,))
         for path, old in ledger.values.items():
             is_withdrawn = path not in self._values and self._node in old.nodes
-            if is_withdrawn and old.digest != WITHDRAWN:
-                values[path] = succeed(old, WITHDRAWN, {}, (self._node,))
-        return Ledger(values)
+            if is_withdrawn and old.digest != NO_LONGER_DECLARED:
+                values[path] = succeed(old, NO_LONGER_DECLARED, {}, (self._node,))
+        return DeclarationLedger(values)
 
-    def _judge_step(self, ledger: Ledger, step: PlanStep) -> Verdict:
+    def _judge_step(self, ledger: DeclarationLedger, step: PlanStep) -> LedgerVerdict:
         paths = (self._paths[step.subject, field] for field in step.fields)
         verdicts = {
             self._judge_value(self._values[path], ledger.values.get(path), step) for path in paths
         }
-        return verdicts.pop() if len(verdicts) == 1 else Verdict.CONFLICTING
+        return verdicts.pop() if len(verdicts) == 1 else LedgerVerdict.CONFLICTING
 
-    def _judge_value(self, value: ValueDigest, old: AppliedValue | None, step: PlanStep) -> Verdict:
+    def _judge_value(
+        self, value: ValueDigest, old: AppliedValue | None, step: PlanStep
+    ) -> LedgerVerdict:
         if old is None:
-            return Verdict.DUE
+            return LedgerVerdict.DUE
         if old.digest in {value.digest, UNKNOWN}:
-            return Verdict.OVERRIDDEN
-        if step.member and old.digest != WITHDRAWN:
-            name = digest_of(step.member)
+            return LedgerVerdict.OVERRIDDEN
+        if step.member and old.digest != NO_LONGER_DECLARED:
+            name = digest_declared(step.member)
             if old.members.get(name) == value.members.get(name):
-                return Verdict.OVERRIDDEN
+                return LedgerVerdict.OVERRIDDEN
         if value.digest not in old.earlier:
-            return Verdict.DUE
+            return LedgerVerdict.DUE
         # An edit that was taken back looks like an old copy that was restored.
         is_harmless = self._node in old.nodes and _HARMLESS.issuperset(step.fields)
         if self._may_be_edited(value, old) and (is_harmless or step.only_revokes()):
-            return Verdict.DUE
-        return Verdict.CONFLICTING
+            return LedgerVerdict.DUE
+        return LedgerVerdict.CONFLICTING
 
     def _may_be_edited(self, value: ValueDigest, old: AppliedValue | None) -> bool:
         """Returns False for an earlier secret, and for an earlier value if only other nodes have had the latest."""
@@ -120,6 +122,6 @@ def digest_value(declared: DeclaredValue) -> ValueDigest:
     if declared.field in _SETS:
         if not isinstance(value, Mapping):
             value = dict.fromkeys(value)
-        members = {digest_of(name): digest_of(member) for name, member in value.items()}
-    path = digest_of((declared.lasting_subject, declared.field))
-    return ValueDigest(path, digest_of(value), members)
+        members = {digest_declared(name): digest_declared(member) for name, member in value.items()}
+    path = digest_declared((declared.lasting_subject, declared.field))
+    return ValueDigest(path, digest_declared(value), members)

@@ -102,15 +102,6 @@ class BucketMigration:
     ) -> None:
         """Records a finding about a key, or about one of its versions."""
         self.has_failed_keys |= is_loss and bool(key)
-        self._add_finding(reason, key, version, is_loss=is_loss)
-
-    def report_surplus(self, reason: str, key: str, copy: ListedVersion, *, is_loss: bool) -> None:
-        """Records a finding about a version that only the target has, and that leaves the key complete."""
-        self._add_finding(reason, key, copy, is_loss=is_loss)
-
-    def _add_finding(
-        self, reason: str, key: str, version: ListedVersion | None, *, is_loss: bool
-    ) -> None:
         version_id = "" if version is None or version.version_id == "null" else version.version_id
         self.run.report.add(
             Finding(

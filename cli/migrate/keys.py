@@ -16,6 +16,7 @@ from ext.remotes.attributes import VersionAttributes, attribute_updates, read_at
 from ext.remotes.listing import ListedVersion, list_key
 from s3.objects.imports import IMPORTED_TIME, IMPORTED_VERSION
 from s3.objects.lock import COMPLIANCE, date_text
+from s3.protocol.xml import document, element
 from s3.remote import RemoteError, RemoteObject, RemoteRequest, with_retries
 
 _OVERTAKEN = (
@@ -139,10 +140,10 @@ async def _reconcile(
         return
     for copy in plan.surplus:
         if copy in refused:
-            bucket.report_surplus(_UNDELETABLE, key, copy, is_loss=True)
+            bucket.report(_UNDELETABLE, key, copy)
         elif copy is not replaced:
             reason = _NOT_IN_BACKUP if bucket.is_from_backup else _SURPLUS
-            bucket.report_surplus(reason, key, copy, is_loss=False)
+            bucket.report(reason, key, copy, is_loss=False)
 
 
 async def _examine(
@@ -363,9 +364,9 @@ async def _delete_surplus(
             continue  # it stays until its successor has arrived
         try:
             if run.is_dry_run:
-                bucket.report_surplus(_TO_DELETE, key, copy, is_loss=False)
+                bucket.report(_TO_DELETE, key, copy, is_loss=False)
             else:
-                await run.target.call(RemoteRequest("DELETE", bucket.name, key, copy.query))
+                await _delete(bucket, key, copy)
         except RemoteError as error:
             if error.code != "AccessDenied":
                 raise
@@ -374,3 +375,15 @@ async def _delete_surplus(
             deleted.add(copy)
             run.report.counts.deleted_versions += 1
     return [copy for copy in copies if copy not in deleted], refused
+
+
+async def _delete(bucket: BucketMigration, key: str, copy: ListedVersion) -> None:
+    """A backup keeps the version in its earlier runs, and so lifts the locks that its source must have lifted."""
+    target = bucket.run.target
+    headers = {}
+    if bucket.run.is_whole_store and bucket.has_lock and not copy.is_marker:
+        release = document("LegalHold", element("Status", "OFF"))
+        query = {"legal-hold": "", **copy.query}
+        await target.call(RemoteRequest("PUT", bucket.name, key, query, body=release))
+        headers["x-amz-bypass-governance-retention"] = "true"
+    await target.call(RemoteRequest("DELETE", bucket.name, key, copy.query, headers))

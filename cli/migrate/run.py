@@ -156,7 +156,7 @@ async def migrate_store(
             ):
                 return Interruption(_IN_USE.format(", ".join(used[:EXAMPLES_KEPT])), exits.FAILED)
         except RemoteError as error:
-            return Interruption(str(error), exit_status_of(error))
+            return Interruption(str(error), status_for_remote(error))
         run = attrs.evolve(run, is_from_minio=is_from_minio)
         if is_from_minio:
             report_unlike_minio(run)
@@ -182,7 +182,7 @@ async def copy_between_stores(
         try:
             copy = await plan()
         except RemoteError as error:
-            return Interruption(str(error), exit_status_of(error))
+            return Interruption(str(error), status_for_remote(error))
         except ConfigError as error:
             return Interruption(str(error), exits.FAILED)
         return await _watch(run, copy.names, copy.run, shows_progress=True)
@@ -213,7 +213,7 @@ async def _watch(
             problem = str(error).rstrip(".")
             advice = _RENEW if error.status else _RESUME
             interruption = Interruption(
-                f"{problem}. {advice}", exit_status_of(error), has_begun=True
+                f"{problem}. {advice}", status_for_remote(error), has_begun=True
             )
         except ConfigError as error:
             interruption = Interruption(str(error), exits.FAILED, has_begun=True)
@@ -221,7 +221,7 @@ async def _watch(
     return interruption
 
 
-def exit_status_of(error: RemoteError) -> int:
+def status_for_remote(error: RemoteError) -> int:
     """Returns the exit status for an error that has ended a command."""
     return exits.CONFIG if error.status else exits.UNREACHABLE
 

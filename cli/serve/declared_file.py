@@ -9,10 +9,10 @@ import msgspec
 import trio
 
 from cli.declared.files import read_declaration
-from cli.declared.ledger import FileValues, Verdict
+from cli.declared.ledger import FileValues, LedgerVerdict
 from cli.declared.planning import fill_plan
 from cli.declared.steps import DeclarationPlan, PlanStep
-from cluster.access.ledger import LEDGER_ENTRY, LEDGERS, MAX_LEDGER_BYTES, Ledger
+from cluster.access.ledger import LEDGER_ENTRY, LEDGERS, MAX_LEDGER_BYTES, DeclarationLedger
 from cluster.base.errors import ConfigError, ExistsError
 from cluster.node.coordinator import Coordinator
 
@@ -35,7 +35,7 @@ class DeclaredFile:
         self._core = core
         self._registry = core.registries.of(LEDGERS)
         self._values = FileValues((), core.me, b"")
-        self._steps: dict[Verdict, list[PlanStep]] = {}
+        self._steps: dict[LedgerVerdict, list[PlanStep]] = {}
 
     def plan(self, state: Path) -> list[PlanStep]:
         """Reads the file, and returns the steps that are due. Also raises the errors of `fill_plan`."""
@@ -47,21 +47,21 @@ class DeclaredFile:
             raise ConfigError(
                 "it has too many entries for apply.file: run `storectl apply` instead"
             )
-        self._steps = {verdict: [] for verdict in Verdict}
+        self._steps = {verdict: [] for verdict in LedgerVerdict}
         steps = plan.steps
         for step, verdict in zip(steps, self._values.judge(ledger, steps), strict=True):
             self._steps[verdict].append(step)
-        return self._steps[Verdict.DUE]
+        return self._steps[LedgerVerdict.DUE]
 
     def conclude(self, done: int) -> None:
         """Records that the first `done` of the planned steps were taken. Raises ConfigError if others are refused."""
-        undone = self._steps[Verdict.DUE][done:]
-        conflicting = self._steps[Verdict.CONFLICTING]
-        destructive = self._steps[Verdict.DESTRUCTIVE]
+        undone = self._steps[LedgerVerdict.DUE][done:]
+        conflicting = self._steps[LedgerVerdict.CONFLICTING]
+        destructive = self._steps[LedgerVerdict.DESTRUCTIVE]
         trio.from_thread.run(self._record, [*undone, *conflicting, *destructive])
         if undone:
             return
-        if overridden := self._steps[Verdict.OVERRIDDEN]:
+        if overridden := self._steps[LedgerVerdict.OVERRIDDEN]:
             event = DeclarationOverridden(str(self._file), _name_steps(overridden))
             trio.from_thread.run_sync(self._core.runtime.emit, event)
         if conflicting:
@@ -75,12 +75,12 @@ class DeclaredFile:
                 "`storectl apply` with the file"
             )
 
-    async def _open_ledger(self) -> tuple[Ledger, bytes]:
+    async def _open_ledger(self) -> tuple[DeclarationLedger, bytes]:
         """Returns the ledger and the key of its digests. A new key replaces one that was lost with the master key."""
         vault = self._core.vault
         entry = (await self._registry.read()).get(LEDGER_ENTRY)
         if entry is None or (vault.is_open and not vault.can_open(entry.stored_secret)):
-            ledger = Ledger() if entry is None else entry.settings.without_digests()
+            ledger = DeclarationLedger() if entry is None else entry.settings.without_digests()
             key = self._core.runtime.rng.randbytes(_KEY_BYTES).hex()
             with suppress(ExistsError):  # another node was faster
                 await self._registry.put(LEDGER_ENTRY, ledger, key, may_replace=entry is not None)
@@ -89,7 +89,7 @@ class DeclaredFile:
 
     async def _record(self, undone: Sequence[PlanStep]) -> None:
         await self._registry.update(
-            LEDGER_ENTRY, lambda ledger: self._values.record(ledger or Ledger(), undone)
+            LEDGER_ENTRY, lambda ledger: self._values.record(ledger or DeclarationLedger(), undone)
         )
 
 

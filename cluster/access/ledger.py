@@ -8,7 +8,7 @@ import msgspec
 from cluster.access.registries import LEDGER_KIND, EntryKind
 
 MAX_LEDGER_BYTES = 1 << 20
-WITHDRAWN = b"-"  # in the place of a digest, if the file no longer has the value
+NO_LONGER_DECLARED = b"-"  # in the place of a digest, if the file no longer has the value
 UNKNOWN = b"?"  # likewise, if the key of the digest is lost
 LEDGER_ENTRY = "file"
 _DIGEST_BYTES = 8
@@ -32,11 +32,11 @@ class ValueDigest(msgspec.Struct, frozen=True):
 
     def keyed(self, key: bytes) -> ValueDigest:
         """Returns the digests that may be stored. They need a key, because some values are secrets."""
-        members = {name: digest_of(digest, key) for name, digest in self.members.items()}
-        return ValueDigest(self.path, digest_of(self.digest, key), members)
+        members = {name: digest_declared(digest, key) for name, digest in self.members.items()}
+        return ValueDigest(self.path, digest_declared(self.digest, key), members)
 
 
-class Ledger(msgspec.Struct, frozen=True):
+class DeclarationLedger(msgspec.Struct, frozen=True):
     """The applied values of a store, by the digests of their subjects and fields."""
 
     values: dict[bytes, AppliedValue] = {}
@@ -46,12 +46,12 @@ class Ledger(msgspec.Struct, frozen=True):
         """Its bytes in the registry."""
         return len(msgspec.msgpack.encode(self))
 
-    def without_digests(self) -> Ledger:
+    def without_digests(self) -> DeclarationLedger:
         """Returns a ledger for a new key, in which each field counts as applied with whatever value it has next."""
         unknown = AppliedValue(UNKNOWN, {}, (), ())
-        return Ledger(dict.fromkeys(self.values, unknown))
+        return DeclarationLedger(dict.fromkeys(self.values, unknown))
 
-    def with_enforced(self, enforced: Iterable[ValueDigest]) -> Ledger:
+    def with_enforced(self, enforced: Iterable[ValueDigest]) -> DeclarationLedger:
         """Returns the ledger after an operator has applied these values.
 
         New fields may fill only half of it, so that other files leave room for those of `apply.file`.
@@ -62,10 +62,10 @@ class Ledger(msgspec.Struct, frozen=True):
             old = values.get(value.path)
             if has_room if old is None else old.digest != value.digest:
                 values[value.path] = succeed(old, value.digest, value.members, ())
-        return Ledger(values)
+        return DeclarationLedger(values)
 
 
-LEDGERS = EntryKind(LEDGER_KIND, Ledger)
+LEDGERS = EntryKind(LEDGER_KIND, DeclarationLedger)
 
 
 def succeed(
@@ -76,7 +76,7 @@ def succeed(
     return AppliedValue(digest, dict(members), tuple(sorted(earlier - {digest})), nodes)
 
 
-def digest_of(value: object, key: bytes = b"") -> bytes:
+def digest_declared(value: object, key: bytes = b"") -> bytes:
     """Returns the digest of anything that JSON can express."""
     encoded = msgspec.json.encode(value, order="sorted")
     return hashlib.blake2b(encoded, digest_size=_DIGEST_BYTES, key=key).digest()

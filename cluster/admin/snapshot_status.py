@@ -11,12 +11,13 @@ from cluster.admin.api.status import ClusterStatus
 from cluster.base.errors import ClusterError
 from cluster.drives.drive import FULL, DriveStatus
 from cluster.node.core import Core
-from cluster.objects.snapshots.overview import Survey, overview_document
+from cluster.objects.snapshots.overview import SnapshotSurvey, overview_document
 
 _READ_SECONDS = 3.0
+_LOW_SHARE = 0.1
 
 
-async def read_survey(core: Core) -> Survey | None:
+async def read_survey(core: Core) -> SnapshotSurvey | None:
     """Returns what is known of all snapshots, or None if that cannot be read now."""
     if not core.describe_lost_quorum():
         with trio.move_on_after(_READ_SECONDS), suppress(ClusterError):
@@ -24,8 +25,14 @@ async def read_survey(core: Core) -> Survey | None:
     return None
 
 
+def _is_short_of_space(drive: DriveStatus) -> bool:
+    """Large uploads are refused before a drive is full."""
+    usage = drive.usage
+    return drive.state in FULL or (usage is not None and usage.free < usage.total * _LOW_SHARE)
+
+
 def with_snapshots(
-    status: ClusterStatus, survey: Survey | None, drives: Sequence[DriveStatus]
+    status: ClusterStatus, survey: SnapshotSurvey | None, drives: Sequence[DriveStatus]
 ) -> ClusterStatus:
     """Returns the status with the summary of the snapshots, and with the warnings about them. Pure."""
     if survey is None:
@@ -36,7 +43,7 @@ def with_snapshots(
             f"the schedule of snapshots does not protect all buckets ({survey.unprotected:,} have no new one): "
             f"{survey.problem}"
         )
-    if survey.kept_bytes and any(drive.state in FULL for drive in drives):
+    if survey.kept_bytes and any(map(_is_short_of_space, drives)):
         warnings.append(
             f"snapshots hold {survey.kept_bytes / (1 << 20):,.1f} MiB of deleted and replaced objects, and none is "
             "removed to make space. `storectl snapshot list` shows them, and `storectl snapshot remove` frees it"

@@ -38,7 +38,7 @@ from cluster.register.lone_states import may_be_purged
 from cluster.register.messages import (
     CHOSEN,
     GONE,
-    KEPT,
+    KEEPS_VERSIONS,
     LIVE,
     Page,
     Scan,
@@ -425,7 +425,7 @@ def _plain_page(query: CoverQuery) -> Page | None:
             return None
         page = Page([ScanRow(*copy) for copy in sorted(copies, key=itemgetter(0))], horizon)
     kinds = {
-        (row.flags & _FLAGS_WITHOUT_TAG & ~KEPT, row.ballot is None, row.rolled_up)
+        (row.flags & _FLAGS_WITHOUT_TAG & ~KEEPS_VERSIONS, row.ballot is None, row.rolled_up)
         for row in page.rows
     }
     plain_kind = (CHOSEN | LIVE, False, False)  # chosen and live, not corrupt, and not a witness

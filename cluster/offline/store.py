@@ -20,7 +20,7 @@ from cluster.offline.drives import OfflineDrives
 from cluster.offline.registers import FoundRegister, OfflineRegisters
 from cluster.offline.shards import OfflineShards
 from cluster.offline.unlisted import find_unlisted
-from cluster.offline.versions import FoundVersion, list_held, list_in_snapshot, list_present
+from cluster.offline.versions import FoundVersion, list_in_snapshot, list_offline_held, list_present
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import (
     AFTER_SYSTEM,
@@ -194,7 +194,7 @@ class OfflineStore:
     def _list_known_data(self) -> Iterator[DataId]:
         """Yields the ids of the data of all versions, also of those that only snapshots show."""
         for name, record in self._list_records():
-            for found in list_held(record, self._objects):
+            for found in list_offline_held(record, self._objects):
                 yield from self._make_object(name, found, is_latest=False).list_data_ids()
 
     def unlisted(self) -> Iterator[UnlistedData]:

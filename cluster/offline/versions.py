@@ -23,7 +23,7 @@ def list_present(record: FoundRegister, registers: OfflineRegisters) -> Iterator
     return _list_selected(record, registers, attrgetter("versions"))
 
 
-def list_held(record: FoundRegister, registers: OfflineRegisters) -> Iterator[FoundVersion]:
+def list_offline_held(record: FoundRegister, registers: OfflineRegisters) -> Iterator[FoundVersion]:
     """Yields the versions that a key has, and those that only snapshots show."""
     return _list_selected(record, registers, attrgetter("held"))
 

@@ -166,7 +166,7 @@ CHOSEN = 1
 LIVE = 2
 GONE = 4
 CHANGES = 8
-KEPT = 16  # see KeyState.serves_snapshots
+KEEPS_VERSIONS = 16  # see KeyState.serves_snapshots
 
 
 class Skip(enum.IntEnum):
@@ -194,7 +194,7 @@ _PATTERNS = {
     Skip.GONE: (CHOSEN | GONE, CHOSEN | GONE),
     Skip.NOT_LIVE: (CHOSEN | LIVE, CHOSEN),
     Skip.NO_CHANGES: (CHANGES, 0),
-    Skip.NOT_KEPT: (CHOSEN | KEPT, CHOSEN),
+    Skip.NOT_KEPT: (CHOSEN | KEEPS_VERSIONS, CHOSEN),
 }
 
 

@@ -58,8 +58,9 @@ async def _note_served(context: AdminContext, request: api.NoteServedRun) -> Non
 
 async def _note_held(context: AdminContext, request: api.NoteHeldRun) -> None:
     def change(old: BackupRecord) -> BackupRecord:
-        if request.run < old.begun:
-            raise ConfigError("a later run of this backup has begun")
+        is_turn = request.run == old.begun if request.is_complete else request.run > old.begun
+        if not is_turn:
+            raise ConfigError("another run of this backup has begun")
         times = _advanced(context.node, old.as_backup, is_complete=request.is_complete)
         noted = request.run if request.is_noted else 0
         return replace(old, as_backup=times, begun=request.run, noted=noted)

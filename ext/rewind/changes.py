@@ -37,7 +37,7 @@ class KeyChange:
 
 
 @attrs.frozen
-class Page:
+class ChangePage:
     """The keys up to `last`, or to the end if that is None. `problems` are those that cannot be compared."""
 
     changes: list[KeyChange]
@@ -84,3 +84,11 @@ def _appearance_of(bucket: Bucket, version: Version, *, with_class: bool) -> tup
         encryption.key_encryption_key if encryption.algorithm == CUSTOMER else b"",
         ownership_of(bucket, meta),
     )
+
+
+def is_written_after(version: Version, hybrid_ms: int) -> bool:
+    """Returns whether a client has written a version after a hybrid time.
+
+    An import in place commits a version only when its key is first touched, so its ballot says nothing.
+    """
+    return version.version_ballot.hlc > hybrid_ms and not version.is_imported_in_place

@@ -10,9 +10,9 @@ from cluster.objects.snapshot_names import readable_name
 from ext.rewind.targets import (
     Admit,
     FindDeleted,
-    Selection,
+    RewindTarget,
+    SelectedKeys,
     SnapshotTarget,
-    Target,
     TimeTarget,
     UndoTarget,
 )
@@ -31,7 +31,7 @@ class Targets:
     date_of_hybrid: Callable[[int], int]
     find_deleted: FindDeleted
 
-    async def open(self, rewind: Rewind) -> Target:
+    async def open(self, rewind: Rewind) -> RewindTarget:
         """Returns the target of a rewind to a time or to a snapshot."""
         if rewind.generation is None:
             point = self._point_at(self.bucket, rewind.to_ms)
@@ -39,7 +39,7 @@ class Targets:
                 raise AdminError(409, refusal)
         return await self._compare(self.bucket, rewind)
 
-    async def open_undo(self, before: Snapshot, admit_before: Admit) -> Target:
+    async def open_undo(self, before: Snapshot, admit_before: Admit) -> RewindTarget:
         """Returns the target that undoes the rewind before which a snapshot was taken. See UndoTarget."""
         assert before.rewind is not None
         view = await self._open_view(before)
@@ -51,12 +51,14 @@ class Targets:
                 f"Rewind to the snapshot {before.name} instead, which also undoes what clients have written since",
             )
         rewind = await self._compare(view, before.rewind)
-        return UndoTarget(self.context.objects, self.bucket, view, rewind, admit_before)
+        return UndoTarget(
+            self.context.objects, self.bucket, view, rewind, admit_before, before.rewind.planned
+        )
 
-    async def _compare(self, present: Bucket, rewind: Rewind) -> Target:
+    async def _compare(self, present: Bucket, rewind: Rewind) -> RewindTarget:
         """Returns what a rewind would change in the bucket, or would have changed in one of its snapshots."""
         objects = self.context.objects
-        whole: Target
+        whole: RewindTarget
         if rewind.generation is None:
             find_deleted = self.find_deleted if present.view is None else None
             point = self._point_at(present, rewind.to_ms)
@@ -66,7 +68,7 @@ class Targets:
             snapshot = next(target for target in taken if target.generation == rewind.generation)
             whole = SnapshotTarget(objects, present, await self._open_view(snapshot), rewind.prefix)
         only_key = rewind.prefix.encode() if rewind.is_one_key else None
-        return Selection(whole, only_key, rewind.only_adds)
+        return SelectedKeys(whole, only_key, rewind.only_adds)
 
     async def _open_view(self, snapshot: Snapshot) -> Bucket:
         return await self.context.objects.get_bucket(readable_name(self.bucket, snapshot))

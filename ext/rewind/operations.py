@@ -95,7 +95,9 @@ class _Rewinds:
             to_ms = max(0, now_ms - 1000 * request.ago_seconds)
         async with self._rewinding(context, request, to_ms, planned) as (rewinder, rewind):
             notes = list_notes(rewinder.bucket, rewind)
-            refusal = await explain_no_safeguard(core.store.context, rewinder.bucket)
+            refusal = await explain_no_safeguard(
+                core.store.context, rewinder.bucket, is_root=context.caller.is_root
+            )
             if refusal and rewind.generation is not None:
                 raise AdminError(409, f"the rewind could not be undone, because {refusal}")
             page = await rewinder.plan(request.after)
@@ -115,7 +117,14 @@ class _Rewinds:
                 )
             is_needed = request.needs_snapshot or rewind.generation is not None
             store = context.node.store.context
-            safeguard = partial(take_safeguard, store, request.bucket, rewind, is_needed=is_needed)
+            safeguard = partial(
+                take_safeguard,
+                store,
+                request.bucket,
+                rewind,
+                is_needed=is_needed,
+                is_root=context.caller.is_root,
+            )
             return await rewinder.run(
                 request.after, request.planned, safeguard, accepts_gaps=request.accepts_gaps
             )

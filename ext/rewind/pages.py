@@ -11,11 +11,11 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.api.rewind import RewindPage, RewoundKey, explain_gaps
 from cluster.base.errors import ClusterError, NotFoundError, PreconditionError, StaleBucketError
 from cluster.base.supervision import run_for_each
-from cluster.objects.model import Absent, Bucket, HeadIs, Precondition, Version
-from ext.rewind.changes import KeyChange, Page
+from cluster.objects.model import Absent, Bucket, HeadIs, Precondition
+from ext.rewind.changes import ChangePage, KeyChange, is_written_after
 from ext.rewind.permissions import authorize_change
 from ext.rewind.restoring import Restoration
-from ext.rewind.targets import Target, find_object
+from ext.rewind.targets import RewindTarget, find_current
 from s3.errors import S3Error
 from s3.objects.causes import CauseName, caused_by
 from s3.objects.deletions import KeyDeleted
@@ -43,7 +43,7 @@ class Rewinder:
     context: Context
     request: S3Request
     bucket: Bucket
-    target: Target
+    target: RewindTarget
     _safeguarded: Bucket | None = attrs.field(init=False, default=None)
     _safeguarding: trio.Lock = attrs.field(init=False, factory=trio.Lock)
 
@@ -66,7 +66,7 @@ class Rewinder:
         )
 
     async def _visit_page(
-        self, page: Page, visit: Callable[[KeyChange], Awaitable[RewoundKey | None]]
+        self, page: ChangePage, visit: Callable[[KeyChange], Awaitable[RewoundKey | None]]
     ) -> RewindPage:
         changes = page.changes
         results: list[RewoundKey] = []
@@ -118,7 +118,7 @@ class Rewinder:
         result = await self._plan_key(change)
         if result is None or result.action == "none":
             return result
-        if change.head is not None and _is_written_after(change.head, planned):
+        if change.head is not None and is_written_after(change.head, planned):
             return _left_alone(change, _WRITTEN_MEANWHILE)
         async with self._safeguarding:
             self._safeguarded = self._safeguarded or await safeguard()
@@ -126,7 +126,7 @@ class Rewinder:
             await self._write_in_any_generation(self._safeguarded, change)
         except PreconditionError:
             # The page of an interrupted command may still have been at work.
-            current = await find_object(self.context.objects, self.bucket, change.key)
+            current = await find_current(self.context.objects, self.bucket, change.key)
             is_done = not attrs.evolve(change, head=current).differs
             return None if is_done else _left_alone(change, _WRITTEN_MEANWHILE)
         except (S3Error, ClusterError) as error:
@@ -181,11 +181,6 @@ class Rewinder:
                 access_key=identity.access_key or None,
             )
         )
-
-
-def _is_written_after(version: Version, hybrid_ms: int) -> bool:
-    """An import in place commits a version only when its key is first touched, so its ballot says nothing."""
-    return version.version_ballot.hlc > hybrid_ms and not version.is_imported_in_place
 
 
 def _left_alone(change: KeyChange, problem: str) -> RewoundKey:

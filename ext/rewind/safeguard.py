@@ -13,12 +13,13 @@ from ext.snapshots.taking import check_possible, take_checked
 _KEPT_MS = 7 * 86_400_000
 # Whoever may change the objects of a bucket can cause these snapshots, and must not crowd out the others.
 _MAX_SAFEGUARDS = 64
+_MAX_FOR_ROOT = 400  # so that they cannot keep the root key from a rewind either
 
 
-async def explain_no_safeguard(context: StoreContext, bucket: Bucket) -> str:
+async def explain_no_safeguard(context: StoreContext, bucket: Bucket, *, is_root: bool) -> str:
     """Returns why no snapshot can be taken before a rewind of a bucket, or "" if one can. Raises UnavailableError."""
     try:
-        _require_room(bucket)
+        _require_room(bucket, is_root=is_root)
         await check_possible(context, bucket)
     except ConfigError as error:
         return str(error)
@@ -26,7 +27,7 @@ async def explain_no_safeguard(context: StoreContext, bucket: Bucket) -> str:
 
 
 async def take_safeguard(
-    context: StoreContext, name: str, rewind: Rewind, *, is_needed: bool
+    context: StoreContext, name: str, rewind: Rewind, *, is_needed: bool, is_root: bool
 ) -> Bucket:
     """Takes the snapshot before a rewind of the bucket `name`, unless that exists. Returns the bucket afterwards.
 
@@ -40,7 +41,7 @@ async def take_safeguard(
     )
     if (bucket.snapshots or Snapshots()).find(wanted.name) is None:
         try:
-            _require_room(bucket)
+            _require_room(bucket, is_root=is_root)
             with suppress(ExistsError):  # the page of an interrupted command has just taken it
                 await take_checked(context, bucket, wanted, may_rename=False)
         except ConfigError as error:
@@ -54,10 +55,11 @@ async def take_safeguard(
     return bucket
 
 
-def _require_room(bucket: Bucket) -> None:
+def _require_room(bucket: Bucket, *, is_root: bool) -> None:
+    most = _MAX_FOR_ROOT if is_root else _MAX_SAFEGUARDS
     taken = (bucket.snapshots or Snapshots()).taken
-    if sum(snapshot.rewind is not None for snapshot in taken) >= _MAX_SAFEGUARDS:
+    if sum(snapshot.rewind is not None for snapshot in taken) >= most:
         raise NoSnapshotError(
-            f"bucket {bucket.name} has the snapshots of {_MAX_SAFEGUARDS} earlier rewinds, which is the limit: remove "
+            f"bucket {bucket.name} has the snapshots of {most} earlier rewinds, which is the limit: remove "
             "some with `storectl snapshot remove`"
         )

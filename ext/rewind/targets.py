@@ -12,7 +12,7 @@ from cluster.admin.api.rewind import DeletedVersions, GetDeletedVersions
 from cluster.base.errors import NotFoundError
 from cluster.base.supervision import run_for_each
 from cluster.objects.model import Bucket, Objects, Version, VersionPosition
-from ext.rewind.changes import KeyChange, Page, looks_alike, object_of
+from ext.rewind.changes import ChangePage, KeyChange, is_written_after, looks_alike, object_of
 from ext.rewind.dates import utc_text
 from ext.rewind.timeline import DELETED_BY_ID, KeyTimeline, PointInTime
 
@@ -26,10 +26,10 @@ type Admit = Callable[[], Awaitable[None]]
 type FindDeleted = Callable[[GetDeletedVersions], Awaitable[DeletedVersions]]
 
 
-class Target(Protocol):
+class RewindTarget(Protocol):
     """The state to which the keys with some prefix are returned."""
 
-    async def read_page(self, after: str) -> Page:
+    async def read_page(self, after: str) -> ChangePage:
         """Returns the keys that follow `after`. Raises AdminError or ClusterError."""
         ...
 
@@ -46,8 +46,8 @@ class TimeTarget:
     prefix: str
     find_deleted: FindDeleted | None
 
-    async def read_page(self, after: str) -> Page:
-        """See Target. It asks for deletions after the listing, so that none that the listing shows is missed."""
+    async def read_page(self, after: str) -> ChangePage:
+        """See RewindTarget. It asks for deletions after the listing, so that none that the listing shows is missed."""
         bucket = self.point.bucket
         listed = await _list_keys(self.objects, self.point, self.prefix, after)
         deleted = DeletedVersions({})
@@ -75,7 +75,7 @@ class TimeTarget:
                     )
                 )
         problems = dict.fromkeys(orders, DELETED_BY_ID) | dict.fromkeys(listed.damaged, _DAMAGED)
-        return Page(changes, problems, last, deleted.gaps)
+        return ChangePage(changes, problems, last, deleted.gaps)
 
     def _require_history(self, first: _Listed) -> None:
         """Refuses a time before the bucket's creation, unless its first versions show that it was migrated."""
@@ -96,8 +96,8 @@ class SnapshotTarget:
     snapshot: Bucket
     prefix: str
 
-    async def read_page(self, after: str) -> Page:
-        """See Target."""
+    async def read_page(self, after: str) -> ChangePage:
+        """See RewindTarget."""
         now = await _list_keys(self.objects, _end_of_time(self.present), self.prefix, after)
         then = await _list_keys(self.objects, _end_of_time(self.snapshot), self.prefix, after)
         last = _earlier(now.last, then.last)
@@ -109,7 +109,7 @@ class SnapshotTarget:
             for key in sorted((heads.keys() | wanted.keys()) - problems.keys())
             if last is None or key <= last
         ]
-        return Page(changes, problems, last)
+        return ChangePage(changes, problems, last)
 
 
 @attrs.frozen
@@ -124,25 +124,30 @@ class UndoTarget:
     objects: Objects
     present: Bucket
     before: Bucket
-    rewind: Target
+    rewind: RewindTarget
     admit_before: Admit
+    planned: int  # the rewind has left the keys alone that were written after this hybrid time
 
-    async def read_page(self, after: str) -> Page:
-        """See Target."""
+    async def read_page(self, after: str) -> ChangePage:
+        """See RewindTarget."""
         page = await self.rewind.read_page(after)
         undone: dict[bytes, KeyChange] = {}
 
         async def undo(change: KeyChange) -> None:
             undone[change.key] = await self._reverse(change)
 
-        differing = [change for change in page.changes if change.differs]
+        differing = [
+            change
+            for change in page.changes
+            if change.differs and not (change.head and is_written_after(change.head, self.planned))
+        ]
         await run_for_each(differing, undo, _READS_AT_ONCE)
         changes = [undone[key] for key in sorted(undone)]
         for change in changes:
             if change.wanted is not None and change.head is None and await self._is_lost(change):
                 await self.admit_before()
                 break
-        return Page(changes, page.problems, page.last)
+        return ChangePage(changes, page.problems, page.last)
 
     async def _is_lost(self, change: KeyChange) -> bool:
         """Returns whether no listing of the bucket's versions shows a key."""
@@ -160,12 +165,12 @@ class UndoTarget:
 
     async def _reverse(self, change: KeyChange) -> KeyChange:
         former = object_of(change.head)
-        current = await find_object(self.objects, self.present, change.key)
+        current = await find_current(self.objects, self.present, change.key)
         is_as_rewound = looks_alike(self.present, current, change.wanted)
         is_written = not (is_as_rewound or looks_alike(self.present, current, former))
         # The permission for snapshots is needed only for a version that the bucket has lost.
         version_id = None if former is None else former.version_id
-        has_version = version_id and await find_object(
+        has_version = version_id and await find_current(
             self.objects, self.present, change.key, version_id
         )
         return KeyChange(
@@ -178,15 +183,15 @@ class UndoTarget:
 
 
 @attrs.frozen
-class Selection:
+class SelectedKeys:
     """Some keys of another target. See RewindBucket for `only_adds`."""
 
-    whole: Target
+    whole: RewindTarget
     only_key: bytes | None
     only_adds: bool
 
-    async def read_page(self, after: str) -> Page:
-        """See Target."""
+    async def read_page(self, after: str) -> ChangePage:
+        """See RewindTarget."""
         page = await self.whole.read_page(after)
         changes = [change for change in page.changes if change.wanted or not self.only_adds]
         if self.only_key is None:
@@ -194,10 +199,10 @@ class Selection:
         # It is the first of all keys that begin with it.
         changes = [change for change in changes if change.key == self.only_key]
         problems = {key: why for key, why in page.problems.items() if key == self.only_key}
-        return Page(changes, problems, None, page.gaps)
+        return ChangePage(changes, problems, None, page.gaps)
 
 
-async def find_object(
+async def find_current(
     objects: Objects, bucket: Bucket, key: bytes, version_id: bytes | None = None
 ) -> Version | None:
     """Returns the current or the named object of a key, or None if there is none. Raises ClusterError."""

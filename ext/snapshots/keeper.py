@@ -20,7 +20,7 @@ from cluster.drives.throttle import Priority
 from cluster.layout.levels import FIFTH_LEVEL
 from cluster.node.running import Node
 from cluster.objects.model import Bucket, BucketSummary, Schedule, Snapshot, SnapshotKind, Snapshots
-from cluster.objects.snapshots.overview import Survey, overview_document
+from cluster.objects.snapshots.overview import SnapshotSurvey, overview_document
 from cluster.objects.snapshots.schedules import is_due, list_ended
 from cluster.objects.snapshots.taking import free_space, name_by_time, remove_snapshots
 from ext.snapshots.operations import find_again
@@ -86,7 +86,7 @@ class SnapshotKeeper:
         await run_for_each(wanted, lambda summary: self._visit(found, summary), _BUCKETS_AT_ONCE)
         counts = await self._store.usage(found.with_snapshots)
         taken = [len((bucket.snapshots or Snapshots()).taken) for bucket in found.with_snapshots]
-        survey = Survey(
+        survey = SnapshotSurvey(
             snapshots=sum(taken),
             buckets=sum(map(bool, taken)),
             kept_bytes=sum(count.kept_bytes for count in counts),

@@ -19,7 +19,7 @@ from s3.authorization.snapshots import READ_ONLY, is_shown_by_snapshots
 from s3.buckets.held import HeldBuckets
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.ownership import Ownership, bucket_owner_id, ownership_of
-from s3.buckets.provenance import is_closed
+from s3.buckets.provenance import admits_only_root
 from s3.buckets.settings import bucket_statements, settings_of
 from s3.errors import S3Error
 from s3.objects.metadata import ObjectMeta, decode
@@ -314,7 +314,9 @@ class RequestAccess:
         own = identity.grants
         is_root = own.everything and not own.limits
         bucket = self._buckets.get(need.bucket)
-        is_special = isinstance(bucket, Bucket) and (bucket.view is not None or is_closed(bucket))
+        is_special = isinstance(bucket, Bucket) and (
+            bucket.view is not None or admits_only_root(bucket)
+        )
         if is_special and not self._is_admitted(need, optimistic=optimistic, anywhere=anywhere):
             return Decision.EXPLICIT_DENY
         if is_root and need.action in _ALWAYS_FOR_ROOT and identity.actor is None:
@@ -345,7 +347,7 @@ class RequestAccess:
         identity = self._facts.identity
         if not identity.access_key:
             return ""
-        if is_closed(bucket) and not identity.is_root_key:
+        if admits_only_root(bucket) and not identity.is_root_key:
             return _CLOSED
         return READ_ONLY if bucket.view and not is_shown_by_snapshots(need.action) else ""
 
@@ -354,7 +356,7 @@ class RequestAccess:
         identity = self._facts.identity
         bucket = self._buckets[need.bucket]
         assert isinstance(bucket, Bucket)
-        if is_closed(bucket) and not identity.is_root_key:
+        if admits_only_root(bucket) and not identity.is_root_key:
             return False
         if bucket.view is None:
             return True
@@ -397,7 +399,8 @@ class RequestAccess:
         else:
             ownership = ownership_of(bucket)
         policy = _NO_STATEMENTS
-        if settings_of(bucket).policy:
+        # The policy in a backup may be a thief's, and must not keep the root key from restoring.
+        if settings_of(bucket).policy and not admits_only_root(bucket):
             policy = bucket_statements(bucket.own_name, bucket.attributes)
             if ownership.owner_id != bucket_owner_id(bucket):
                 # A bucket policy cannot grant access to the object of another account.
@@ -418,7 +421,9 @@ class RequestAccess:
         """Combines the caller's policies with the bucket policy and the ACL. See Question for the flags."""
         identity = self._facts.identity
         own = identity.grants
-        tags = None if meta is None else meta.tags
+        # The tags in a snapshot may have been changed since, to take a user's access away.
+        has_old_tags = protection.snapshot_of and identity.user
+        tags = None if meta is None or has_old_tags else meta.tags
         facts = PermissionFacts(self._facts, need, protection.bucket_owner, tags)
         resource = _resource(protection.snapshot_of or need.bucket, need.key, anywhere=anywhere)
         question = Question(need.action, resource, facts, optimistic, anywhere)

@@ -37,7 +37,7 @@ class StoredProvenance(msgspec.Struct, frozen=True, array_like=True):
 PROVENANCE_SETTING = ExtensionSetting("provenance", StoredProvenance)
 
 
-def is_closed(bucket: Bucket) -> bool:
+def admits_only_root(bucket: Bucket) -> bool:
     """Returns whether a bucket is part of a backup, or is being restored from one."""
     if b"closed=" not in bucket.attributes:  # a shortcut, because every request asks
         return False

@@ -22,7 +22,7 @@ _WRITTEN = "A client has written this key since the plan was made, so it stays a
 _PRIVATE = "This object had an ACL or another owner. The restored one is private, and belongs to the bucket's account."
 
 
-class Selection(NamedTuple):
+class RestoredKeys(NamedTuple):
     """The keys with a `prefix`, or with `is_one_key` the one that equals it."""
 
     prefix: str = ""
@@ -61,7 +61,7 @@ class Comparison:
     _read_as: str
     _store: RemoteS3
     _present_as: str | None
-    _selection: Selection
+    _selection: RestoredKeys
     equal: int = attrs.field(init=False, default=0)
 
     async def visit(self, take: Callable[[Addition], Awaitable[None]]) -> None:

@@ -70,7 +70,9 @@ class StoreSide:
 
 async def read_sides(source: RemoteS3, target: RemoteS3) -> tuple[StoreSide, StoreSide]:
     """Reads the outlines of two stores. Raises ConfigError if they are one, or RemoteError."""
-    sides = await read_side(source), await read_side(target)
+    # A run is recorded in its source first, so in this order the source never seems to lack one.
+    of_target = await read_side(target)
+    sides = await read_side(source), of_target
     if sides[0].description.recipient == sides[1].description.recipient:
         raise ConfigError(
             "the two URLs lead to stores with the same master key, so they are one store, or one is a copy of the "

@@ -25,7 +25,7 @@ async def plan_whole_copy(
         )
     restore = attrs.evolve(run, deletes=False, accepts_source=False)
     try:
-        return await plan_whole_restore(restore, source, target, None, accepts_loss=False)
+        return await plan_whole_restore(restore, source, target, None)
     except ConfigError as error:
         command = shlex.join(["storectl", "restore", server.url, run.target.url, "BUCKET"])
         raise ConfigError(

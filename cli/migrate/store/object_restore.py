@@ -8,7 +8,7 @@ import attrs
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
-from cli.migrate.store.additions import Addition, Comparison, Selection, add_all
+from cli.migrate.store.additions import Addition, Comparison, RestoredKeys, add_all
 from cli.migrate.store.client import StoreSide
 from cli.migrate.store.moments import hold_during, release, take_moment
 from cli.migrate.store.restore import read_run
@@ -32,7 +32,7 @@ class RestoreOptions:
 
     bucket: str | None
     into: str | None
-    selection: Selection
+    selection: RestoredKeys
     as_of_ms: int | None
     run_name: str | None
     accepts_loss: bool

@@ -21,7 +21,7 @@ from cli.migrate.store.findings import reporting
 from cli.migrate.store.identities import compare_identities, copy_identities
 from cli.migrate.store.limits import StoreLimits
 from cli.migrate.store.moments import read_one_moment
-from cli.migrate.store.runs import find_as_of, list_runs
+from cli.migrate.store.runs import find_as_of, find_default, list_runs
 from cli.migrate.store.settings import list_own_settings, plan_restored_settings
 from cli.migrate.store.states import (
     BucketState,
@@ -78,6 +78,7 @@ class Restore:
     Attributes:
         chosen: The run of each bucket to restore, or None for what the backup has now.
         is_whole: The identities and the quotas of accounts are restored, too.
+        is_earlier: The operator has asked for an earlier time, so the latest settings may be unwanted.
         accepts_loss: A bucket is opened although some of its objects could not be copied.
     """
 
@@ -86,6 +87,7 @@ class Restore:
     _store: StoreSide
     chosen: Mapping[str, SnapshotInfo | None]
     is_whole: bool
+    is_earlier: bool
     accepts_loss: bool
     _unfinished: set[str] = attrs.field(init=False, factory=set)
 
@@ -174,9 +176,8 @@ class Restore:
 
     async def _open(self, limits: StoreLimits, name: str) -> None:
         original = self._backup.buckets[name]
-        is_latest = self.chosen[name] is None
         settings = await self._backup.read_settings(name)
-        wanted = plan_restored_settings(original, settings, resumes_rules=is_latest)
+        wanted = plan_restored_settings(original, settings, resumes_rules=not self.is_earlier)
         actual = await self._store.read_settings(name)
         if own := list_own_settings(actual, wanted):
             for subject in own:
@@ -185,7 +186,7 @@ class Restore:
         if actual.lock.enabled and not wanted.lock.enabled:
             self._report(name, _LOCKED)
             wanted = replace(wanted, lock=actual.lock)
-        if not is_latest:
+        if self.is_earlier:
             self._report(name, _LATER_SETTINGS, is_loss=False)
         if original.quota_bytes or original.quota_objects:
             await limits.keep_own_quotas(name)
@@ -219,7 +220,13 @@ async def read_run(
 
 
 async def plan_whole_restore(
-    run: Migration, backup: StoreSide, store: StoreSide, as_of_ms: int | None, *, accepts_loss: bool
+    run: Migration,
+    backup: StoreSide,
+    store: StoreSide,
+    as_of_ms: int | None,
+    *,
+    takes_now: bool = False,
+    accepts_loss: bool = False,
 ) -> Restore:
     """Changes neither store. Raises ConfigError unless the store is new or half restored, or RemoteError."""
     progress = store.description.progress
@@ -227,12 +234,20 @@ async def plan_whole_restore(
         raise ConfigError(_TOO_OLD)
     if progress.restoring != _identify(backup) and not await _is_new(backup, store):
         raise ConfigError(_NOT_NEW)
-    chosen = await _choose_runs(run.report, backup, as_of_ms)
+    chosen = await _choose_runs(run.report, backup, as_of_ms, takes_now=takes_now)
     if as_of_ms is not None and not chosen:
         raise ConfigError(
             "nothing was changed, because the backup has no complete run by that time"
         )
-    return Restore(run, backup, store, chosen, is_whole=True, accepts_loss=accepts_loss)
+    return Restore(
+        run,
+        backup,
+        store,
+        chosen,
+        is_whole=True,
+        is_earlier=as_of_ms is not None,
+        accepts_loss=accepts_loss,
+    )
 
 
 def _identify(backup: StoreSide) -> str:
@@ -247,7 +262,7 @@ async def _is_new(backup: StoreSide, store: StoreSide) -> bool:
 
 
 async def _choose_runs(
-    report: MigrationReport, backup: StoreSide, as_of_ms: int | None
+    report: MigrationReport, backup: StoreSide, as_of_ms: int | None, *, takes_now: bool
 ) -> dict[str, SnapshotInfo | None]:
     """Returns the buckets that the store had at that time, or has had last, each with its run."""
     chosen: dict[str, SnapshotInfo | None] = {}
@@ -255,11 +270,12 @@ async def _choose_runs(
         gone_ms = gone_since_ms(bucket)
         if not state_of(bucket).is_in_backup:
             continue
+        runs = [] if takes_now else list_runs(await backup.list_snapshots(name))
         if gone_ms is not None and (as_of_ms is None or gone_ms <= as_of_ms):
             report.add(Finding(is_loss=False, reason=_GONE, bucket=name))
         elif as_of_ms is None:
-            chosen[name] = None
-        elif found := find_as_of(list_runs(await backup.list_snapshots(name)), as_of_ms):
+            chosen[name] = find_default(name, runs)
+        elif found := find_as_of(runs, as_of_ms):
             chosen[name] = found
         else:
             report.add(Finding(is_loss=bucket.created_ms <= as_of_ms, reason=_NO_RUN, bucket=name))

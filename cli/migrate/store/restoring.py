@@ -13,13 +13,20 @@ from cli.commands.options import confirm
 from cli.exits import fail
 from cli.migrate.context import Migration
 from cli.migrate.report import MigrationReport
-from cli.migrate.run import StoreCopy, copy_between_stores, exit_status_of, run_migration
+from cli.migrate.run import StoreCopy, copy_between_stores, run_migration, status_for_remote
 from cli.migrate.server import ServerSource
 from cli.migrate.store.backup import is_backup
 from cli.migrate.store.client import read_sides
 from cli.migrate.store.object_restore import ObjectRestore, RestoreOptions
 from cli.migrate.store.restore import Restore, is_restorable, plan_whole_restore
-from cli.migrate.store.runs import describe_run, find_as_of, is_complete, list_runs
+from cli.migrate.store.runs import (
+    NOW,
+    describe_run,
+    find_as_of,
+    find_default,
+    is_complete,
+    list_runs,
+)
 from cli.migrate.store.states import state_of
 from cli.output.console import paragraph, table
 from cli.output.text import format_time
@@ -30,7 +37,7 @@ from s3.remote import RemoteError, RemoteS3
 _NO_BACKUP = "nothing was changed, because BACKUP_URL is no backup. Check the order of the two URLs"
 
 
-def restore(backup: RemoteS3, store: RemoteS3, options: RestoreOptions) -> NoReturn:
+def run_restore(backup: RemoteS3, store: RemoteS3, options: RestoreOptions) -> NoReturn:
     """Runs the command to its end."""
     run = Migration(
         source=ServerSource(backup),
@@ -76,7 +83,7 @@ def _run_step[T](run: Migration, step: Callable[[], Awaitable[T]]) -> T:
     try:
         return trio.run(take)
     except RemoteError as error:
-        fail(str(error), exit_status_of(error))
+        fail(str(error), status_for_remote(error))
     except ConfigError as error:
         fail(str(error), exits.FAILED)
 
@@ -91,7 +98,12 @@ async def _plan(
     name = options.bucket
     if name is None:
         whole = await plan_whole_restore(
-            run, backup, store, options.as_of_ms, accepts_loss=options.accepts_loss
+            run,
+            backup,
+            store,
+            options.as_of_ms,
+            takes_now=options.run_name == NOW,
+            accepts_loss=options.accepts_loss,
         )
         paragraph("Restore all accounts, users and keys, and these buckets:")
         table(
@@ -111,8 +123,15 @@ async def _plan(
         paragraph(
             f"Create bucket {name} with its versions and settings, from {describe_run(chosen)}."
         )
+        is_earlier = options.as_of_ms is not None or options.run_name not in {None, NOW}
         return Restore(
-            run, backup, store, {name: chosen}, is_whole=False, accepts_loss=options.accepts_loss
+            run,
+            backup,
+            store,
+            {name: chosen},
+            is_whole=False,
+            is_earlier=is_earlier,
+            accepts_loss=options.accepts_loss,
         )
     objects = ObjectRestore(run, backup, store, name, chosen, options)
     await objects.plan()
@@ -129,11 +148,13 @@ def _choose_run(runs: Sequence[SnapshotInfo], options: RestoreOptions) -> Snapsh
     if options.as_of_ms is not None:
         chosen = find_as_of(runs, options.as_of_ms)
         wanted = f"complete run before {format_time(options.as_of_ms)} UTC"
+    elif options.run_name == NOW:
+        return None
     elif options.run_name is not None:
         chosen = next((run for run in runs if run.name == options.run_name), None)
         wanted = f"run {options.run_name}"
     else:
-        return None
+        return find_default(options.bucket or "", runs)
     if chosen is None:
         raise ConfigError(f"the backup has no {wanted} of this bucket: name one with --run")
     return chosen

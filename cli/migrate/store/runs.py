@@ -5,13 +5,14 @@ whatever the bucket has as `before-run-NUMBER`. So no run deletes or replaces a 
 """
 
 from collections.abc import Sequence
-from itertools import groupby
 from typing import NamedTuple
 
 from cli.output.text import format_time
 from cluster.admin.api.snapshots import SnapshotInfo
+from cluster.base.errors import ConfigError
 
 _COMPLETE = "run-"
+NOW = "now"  # the name for what the backup has now, which is no snapshot
 _DAY_MS = 86_400_000
 
 
@@ -45,7 +46,7 @@ def is_complete(run: SnapshotInfo) -> bool:
 def describe_run(run: SnapshotInfo | None) -> str:
     """Names a run for people. None stands for what the backup has now."""
     if run is None:
-        return "what the backup has now"
+        return "what the backup has now, which may not be one moment"
     return f"{run.name} of {format_time(run.created_ms)} UTC"
 
 
@@ -53,6 +54,21 @@ def find_as_of(runs: Sequence[SnapshotInfo], time_ms: int) -> SnapshotInfo | Non
     """Returns the last complete run that has ended by a time, if there is one."""
     earlier = [run for run in runs if is_complete(run) and run.created_ms <= time_ms]
     return earlier[-1] if earlier else None
+
+
+def find_default(bucket: str, runs: Sequence[SnapshotInfo]) -> SnapshotInfo | None:
+    """Returns the last complete run, or None if there is none, so that what the backup has now must do.
+
+    One later run may have been cut short, as by the loss of the store. Raises ConfigError if more have failed, because
+    the complete one may then be much older than what they have copied.
+    """
+    complete = [run for run in runs if is_complete(run)]
+    if complete and runs[-1] != complete[-1]:
+        raise ConfigError(
+            f"nothing was changed, because the runs after {describe_run(complete[-1])} have not copied all of bucket "
+            f"{bucket}. Add `--as-of 0s` for the last complete run, or `--run {NOW}` for all that the backup has now"
+        )
+    return complete[-1] if complete else None
 
 
 def list_outdated(runs: Sequence[SnapshotInfo], retention: Retention) -> list[SnapshotInfo]:
@@ -64,6 +80,8 @@ def list_outdated(runs: Sequence[SnapshotInfo], retention: Retention) -> list[Sn
 
 
 def _list_staying(runs: Sequence[SnapshotInfo], retention: Retention) -> list[SnapshotInfo]:
-    days = groupby(runs, lambda run: run.created_ms // _DAY_MS)
-    firsts = [next(of_day) for _, of_day in days]
-    return [*runs[::-1][: retention.runs], *firsts[::-1][: retention.days]]
+    """A run that is dated after the last one has had a wrong clock, and takes the place of no other day."""
+    firsts = {run.created_ms // _DAY_MS: run for run in reversed(runs)}
+    past = sorted((day for day in firsts if day <= runs[-1].created_ms // _DAY_MS), reverse=True)
+    days = firsts.keys() - past[retention.days :]
+    return [*runs[::-1][: retention.runs], *(firsts[day] for day in days)]

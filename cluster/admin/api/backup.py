@@ -189,7 +189,7 @@ class NoteServedRun(AdminRequest[None], frozen=True):
 
 
 class NoteHeldRun(AdminRequest[None], frozen=True):
-    """Records that a run into this backup has begun or is complete. It fails if a later one has begun."""
+    """Records that a run into this backup has begun or is complete. It fails if another one has begun since."""
 
     route = "POST /backup/run/held"
     audience = "root"

@@ -39,7 +39,7 @@ from cluster.register.messages import (
     CHANGES,
     CHOSEN,
     GONE,
-    KEPT,
+    KEEPS_VERSIONS,
     LIVE,
     WITHDRAWN,
     Failed,
@@ -551,7 +551,7 @@ def _flags_of(register: Register) -> int:
     """Returns the flags by which the index selects rows without decoding their states.
 
     LIVE means that the newest version is an object, and GONE that the state is a tombstone. CHANGES means that it
-    holds changes for the change feed, and KEPT that it holds something only for snapshots.
+    holds changes for the change feed, and KEEPS_VERSIONS that it holds something only for snapshots.
     """
     state = register.state
     if state.versions:
@@ -563,5 +563,5 @@ def _flags_of(register: Register) -> int:
     if state.changes:
         flags |= CHANGES
     if state.generation and state.serves_snapshots:
-        flags |= KEPT
+        flags |= KEEPS_VERSIONS
     return flags

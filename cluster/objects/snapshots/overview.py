@@ -7,7 +7,7 @@ from cluster.metadata.register_client import RegisterClient
 from cluster.objects.model import Schedule
 
 
-class Survey(msgspec.Struct, frozen=True, array_like=True):
+class SnapshotSurvey(msgspec.Struct, frozen=True, array_like=True):
     """What the last pass over all buckets has found."""
 
     snapshots: int = 0
@@ -21,7 +21,7 @@ class SnapshotOverview(msgspec.Struct, frozen=True, array_like=True):
     """The system document `snapshots`."""
 
     schedule: Schedule = Schedule()  # of the buckets that have none of their own
-    survey: Survey = Survey()
+    survey: SnapshotSurvey = SnapshotSurvey()
 
 
 _decoder = msgspec.msgpack.Decoder(SnapshotOverview)

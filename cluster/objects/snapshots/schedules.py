@@ -1,12 +1,11 @@
 """Decides which snapshots a schedule takes, and which ones have had their time. Performs no I/O.
 
 A schedule keeps the first snapshot of each of the last so many hours, days and weeks, in UTC. Only periods that have a
-snapshot count, and they are ordered by generation, not by date. So a downtime ends no snapshot, and a clock that jumps
-costs one period, however far it jumps.
+snapshot count, so a downtime ends none. A wrong clock ends none either: a snapshot with an earlier date counts as the
+oldest, and one with a date that has not certainly come yet stays without being counted.
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import groupby
 
 from cluster.base.errors import ConfigError
 from cluster.objects.model import Schedule, Snapshot, SnapshotKind
@@ -25,13 +24,10 @@ def check_schedule(schedule: Schedule) -> None:
 
 
 def is_due(schedule: Schedule, taken: Sequence[Snapshot], now_ms: int) -> bool:
-    """Returns whether a period of the schedule has begun since its last snapshot."""
+    """Returns whether the present hour, day or week of the schedule has no snapshot yet."""
     scheduled = _list_scheduled(taken)
-    if not scheduled:
-        return bool(schedule)
-    last_ms = scheduled[-1].created_ms
     return any(
-        _period_of(now_ms, length_ms) != _period_of(last_ms, length_ms)
+        _period_of(now_ms, length_ms) not in _find_firsts(scheduled, length_ms)
         for length_ms, _ in _list_rules(schedule)
     )
 
@@ -50,7 +46,11 @@ def list_ended(schedule: Schedule, taken: Sequence[Snapshot], earliest_ms: int) 
         scheduled = _list_scheduled(taken)
         wanted = set[Snapshot]()
         for length_ms, count in _list_rules(schedule):
-            wanted.update(_list_firsts(scheduled, length_ms)[-count:])
+            firsts = _find_firsts(scheduled, length_ms)
+            present = _period_of(earliest_ms, length_ms)
+            begun = sorted(period for period in firsts if period <= present)
+            staying = firsts.keys() - begun[:-count]
+            wanted.update(firsts[period] for period in staying)
         ended += [snapshot for snapshot in scheduled if snapshot not in wanted]
     targets = {
         snapshot.rewind.generation
@@ -70,9 +70,9 @@ def _list_rules(schedule: Schedule) -> Iterator[tuple[int, int]]:
     return ((length_ms, count) for length_ms, count in lengths.items() if count)
 
 
-def _list_firsts(snapshots: Sequence[Snapshot], length_ms: int) -> list[Snapshot]:
-    periods = groupby(snapshots, lambda snapshot: _period_of(snapshot.created_ms, length_ms))
-    return [next(of_period) for _, of_period in periods]
+def _find_firsts(snapshots: Sequence[Snapshot], length_ms: int) -> dict[int, Snapshot]:
+    """Returns the first snapshot of each period that has one."""
+    return {_period_of(taken.created_ms, length_ms): taken for taken in reversed(snapshots)}
 
 
 def _period_of(time_ms: int, length_ms: int) -> int:

@@ -2,11 +2,15 @@
 
 import pytest
 
-from cli.declared.ledger import FileValues, Verdict
+from cli.declared.ledger import FileValues, LedgerVerdict
 from cli.declared.steps import DeclaredValue, PlanStep
-from cluster.access.ledger import Ledger
+from cluster.access.ledger import DeclarationLedger
 
-DUE, OVERRIDDEN, CONFLICTING = Verdict.DUE, Verdict.OVERRIDDEN, Verdict.CONFLICTING
+DUE, OVERRIDDEN, CONFLICTING = (
+    LedgerVerdict.DUE,
+    LedgerVerdict.OVERRIDDEN,
+    LedgerVerdict.CONFLICTING,
+)
 
 
 def file_of(node, key=b"key", **values):
@@ -19,7 +23,7 @@ def step(*fields, verb="change", member=""):
 
 
 def applied(*files):
-    ledger = Ledger()
+    ledger = DeclarationLedger()
     for file in files:
         ledger = file.record(ledger, ())
     return ledger

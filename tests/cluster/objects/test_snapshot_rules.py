@@ -37,18 +37,19 @@ def follow(schedule, times):
             id="three periods",
         ),
         pytest.param(Schedule(daily=3), [0, DAY, 400 * DAY], [0, DAY, 400 * DAY], id="downtime"),
-        pytest.param(
-            Schedule(daily=4), [0, DAY, 9000 * DAY, DAY + HOUR], [0, DAY, 9000 * DAY, DAY + HOUR], id="wrong clock"
-        ),
-        pytest.param(
-            Schedule(daily=2), [9000 * DAY, 0, DAY], [0, DAY], id="a wrong date does not stay for ever"
-        ),
+        pytest.param(Schedule(daily=2), [0, DAY, -200 * DAY, DAY + HOUR], [0, DAY], id="a clock that was behind"),
     ],
 )  # fmt: skip
 def test_a_schedule_keeps_the_first_snapshot_of_each_period_that_has_one(
     schedule, times, remaining
 ):
     assert follow(schedule, times) == remaining
+
+
+def test_a_snapshot_from_a_clock_that_is_ahead_pushes_no_other_out():
+    taken = [Snapshot(day, "", day * DAY, SnapshotKind.SCHEDULED) for day in (1, 2, 9000)]
+    assert list_ended(Schedule(daily=2), taken, 2 * DAY + HOUR) == []
+    assert is_due(Schedule(daily=2), taken, 3 * DAY)
 
 
 def test_a_schedule_spares_other_snapshots_and_those_that_an_undo_needs():

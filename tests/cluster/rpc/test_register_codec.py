@@ -98,7 +98,7 @@ def test_every_message_has_a_number_and_its_bytes_are_pinned():
     assert {type(m) for m in REPLIES} == set(messages.Reply.__args__)
     stream = b"".join(request_codec.encode(m) for m in REQUESTS)
     stream += b"".join(reply_codec.encode(m) for m in REPLIES)
-    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "a0fc5c069c1ff679"
+    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "5728399559919cfc"
 
 
 def damaged_ballots():

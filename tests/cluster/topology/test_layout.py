@@ -46,7 +46,9 @@ def test_a_layout_round_trips(layout):
 
 
 def test_the_stored_bytes_are_pinned():
-    layout = replace(make_layout(1, 1, 1, 0), formed_level=3)
+    layout = make_layout(1, 1, 1, 0)
+    nodes = tuple(replace(node, supported_level=4) for node in layout.nodes)
+    layout = replace(layout, nodes=nodes, feature_level=4, formed_level=3)
     start = b"\x01\xc4\x10" + b"c" * 16
     node = b"\x01\xad10.0.0.1:9001\xc4\x00\xa6active\xa0\xa0\xc4\x00\xa0\x04"
     position = b"\xc4\x10" + drive(1000) + b"\x01\xc3\xc3\x01\xc0\xc0\x01\xa0"

@@ -22,6 +22,7 @@ from tests.e2e.migrate.whole_store import (
     new_store,
     outcome,
     paused_copy,
+    policy_text,
     read_objects,
     refusal,
     restoration,
@@ -128,6 +129,50 @@ def test_a_restore_covers_locked_garbage(stores):
     restore(backup, store, "data", "--run=run-1")
     assert read_objects(s3, "data") == ORIGINAL
     copy_store(store, backup)
+
+
+@pytest.mark.long
+def test_neither_locks_nor_the_policy_of_a_thief_falsify_a_run_or_block_a_restore(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+    at = {"Bucket": "locked", "Key": "k"}
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": LATER}
+    at["VersionId"] = s3.put_object(**at, **lock, Body=b"k", ObjectLockLegalHoldStatus="ON")[
+        "VersionId"
+    ]
+    copy_store(store, backup)
+    s3.put_object_legal_hold(**at, LegalHold={"Status": "OFF"})
+    s3.delete_object(**at, BypassGovernanceRetention=True)
+    denial = policy_text(
+        Effect="Deny", Principal="*", Action="s3:Get*", Resource="arn:aws:s3:::locked/*"
+    )
+    s3.put_bucket_policy(Bucket="locked", Policy=denial)
+    copy_store(store, backup)
+    s3.delete_bucket_policy(Bucket="locked")
+    assert "no such object" in restore(backup, store, "locked", status=1)
+    restore(backup, store, "locked", "--run=run-2")
+    assert read_objects(s3, "locked") == {"k": b"k"}
+
+
+@pytest.mark.long
+def test_a_restore_does_not_take_a_killed_run_for_the_last_one(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+
+    def kill_run():
+        with paused_copy(
+            store, backup, lambda data: data.startswith(b"PUT /data/other")
+        ) as command:
+            command.kill()
+
+    write(s3, dict.fromkeys(ORIGINAL, b"one"))
+    kill_run()
+    restore(backup, store, "data", "--into=aside")
+    assert read_objects(s3, "aside") == ORIGINAL
+    write(s3, dict.fromkeys(ORIGINAL, b"two"))
+    kill_run()
+    assert "--run now" in restore(backup, store, "data", "--into=aside", status=1)
+    restore(backup, store, "data", "--into=aside", "--run=now")
+    assert read_objects(s3, "aside")["lost/a"] == b"two"
 
 
 @pytest.mark.long

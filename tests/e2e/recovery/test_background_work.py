@@ -103,7 +103,7 @@ def test_a_pause_survives_a_restart(tmp_path):
         block_until(lambda: json_output(node, "heal", "status")["paused"] is not None)
         status = json_output(node, "heal", "status")
         assert (status["paused"], status["mib_per_second"]) == (True, 50)
-        assert "paused" in node.storectl("scrub", "start").stdout
+        assert "heal resume" in node.storectl("scrub", "start").stdout
         assert json_output(node, "heal", "speed", "max") == {
             "paused": True,
             "mib_per_second": None,

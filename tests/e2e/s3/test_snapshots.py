@@ -13,6 +13,7 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api import iam
 from cluster.admin.api.buckets import CreateAccount, ListBucketUsage, SetBucketQuota
+from cluster.admin.api.rewind import PlanRewind, RewindBucket
 from cluster.admin.api.snapshots import CreateSnapshot, ListSnapshots
 from tests.support.e2e.commands import json_output, text_output
 from tests.support.e2e.node import running_node
@@ -225,6 +226,41 @@ def test_reading_needs_the_permission_for_snapshots_and_the_present_one_for_the_
     with pytest.raises(urllib.error.HTTPError, match="403") as refusal:
         urllib.request.urlopen(f"{node.endpoint}/{name}/bob/k")
     refusal.value.close()
+
+
+def test_a_deny_by_a_tag_is_not_evaded_through_a_snapshot_from_before_the_tag(node):
+    write(node, "tagged", {"k": b"secret"})
+    name = take(node, "tagged")
+    reader = add_user(node, "reader", ("s3:*", "*"), ("admin:ReadSnapshot", "*"))
+    assert ask(reader, "GET", f"/{name}/k")[1] == b"secret"
+    denial = {
+        "Effect": "Deny",
+        "Principal": "*",
+        "Action": "s3:GetObject",
+        "Resource": "arn:aws:s3:::tagged/*",
+        "Condition": {"StringEquals": {"s3:ExistingObjectTag/class": "secret"}},
+    }
+    ask(node, "PUT", "/tagged", json.dumps({"Statement": [denial]}).encode(), "policy")
+    ask(reader, "GET", f"/{name}/k", status=(403,))
+    assert ask(node, "GET", f"/{name}/k")[1] == b"secret"
+
+
+def test_an_undo_does_not_revive_a_key_that_the_rewind_has_left_alone(node):
+    write(node, "skipped", {})
+    take(node, "skipped")
+    write(node, "skipped", {"garbage": b"x"})
+    plan = send_request(node.state, PlanRewind("skipped", snapshot="before"))
+    block_until(
+        lambda: (
+            send_request(node.state, PlanRewind("skipped", snapshot="before")).planned
+            > plan.planned
+        )
+    )
+    write(node, "skipped", {"lock": b"x"})
+    send_request(node.state, RewindBucket("skipped", plan.to_ms, plan.planned, snapshot="before"))
+    write(node, "skipped", {"lock": None})
+    rewind(node, "skipped", f"--undo={plan.undo_snapshot}")
+    assert contents(node, "skipped") == {"garbage": b"x"}
 
 
 def test_the_space_is_shown_counts_towards_no_quota_and_returns(node):
