@@ -31,6 +31,10 @@ _OF_BACKUP = (
     "This bucket is part of a backup, and was not copied, because it would lose its lifecycle rules, its ACLs and its "
     "quota. Use `storectl restore`."
 )
+_MAY_BE_DELETED = (
+    "The target lacks this bucket, and clients already use its other copies, so it may have been deleted on purpose. "
+    "Name it to copy it."
+)
 _SURPLUS_BUCKET = (
     "Only the target has this bucket, and --delete leaves it alone. If it was deleted from the source, delete it from "
     "the target with its objects. Otherwise, restore it, or name the buckets to copy."
@@ -85,6 +89,8 @@ async def migrate_bucket(
         is_accepted = await identify_source(bucket)
         if bucket.is_from_backup and not run.is_whole_store:
             run.report.add(Finding(is_loss=True, reason=_OF_BACKUP, bucket=name))
+        elif bucket.is_new and not run.creates_buckets:
+            run.report.add(Finding(is_loss=True, reason=_MAY_BE_DELETED, bucket=name))
         elif is_accepted:
             await prepare(bucket)
             await save_provenance(bucket)

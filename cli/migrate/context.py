@@ -27,6 +27,7 @@ class Migration:
         is_dry_run: Nothing is changed.
         shares_targets: The target has the notification targets of the source, under the same names.
         is_from_minio: The source is MinIO, where ACLs have no effect and policies have another meaning.
+        creates_buckets: A bucket that the target lacks is copied.
         no_destruction: Why no version of the target may be deleted, replaced or changed, or "" if that is allowed.
         lift_quotas: Removes the quotas that apply to a bucket of the target, if the run sets them again at its end.
     """
@@ -43,6 +44,7 @@ class Migration:
     is_dry_run: bool = False
     shares_targets: bool = False
     is_from_minio: bool = False
+    creates_buckets: bool = True
     no_destruction: str = ""
     lift_quotas: Callable[[str], Awaitable[None]] | None = None
     transfers: trio.Semaphore = attrs.field(

@@ -51,8 +51,10 @@ async def identify_source(bucket: BucketMigration) -> bool:
 
 
 async def list_used_buckets(run: Migration, names: Sequence[str]) -> list[str]:
-    """Returns those buckets in which clients have changed objects since they were copied. Raises RemoteError."""
-    used = []
+    """Returns those buckets in which clients have changed objects since the copying, unless the source prevails."""
+    used: list[str] = []
+    if run.accepts_source:
+        return used
     for name in names:
         try:
             headers = await _head_target(run, name) or {}

@@ -380,10 +380,14 @@ async def _delete_surplus(
 async def _delete(bucket: BucketMigration, key: str, copy: ListedVersion) -> None:
     """A backup keeps the version in its earlier runs, and so lifts the locks that its source must have lifted."""
     target = bucket.run.target
-    headers = {}
-    if bucket.run.is_whole_store and bucket.has_lock and not copy.is_marker:
+    deletion = RemoteRequest("DELETE", bucket.name, key, copy.query)
+    try:
+        await target.call(deletion)
+    except RemoteError as error:
+        if error.code != "AccessDenied" or not bucket.run.is_whole_store:
+            raise
         release = document("LegalHold", element("Status", "OFF"))
         query = {"legal-hold": "", **copy.query}
         await target.call(RemoteRequest("PUT", bucket.name, key, query, body=release))
-        headers["x-amz-bypass-governance-retention"] = "true"
-    await target.call(RemoteRequest("DELETE", bucket.name, key, copy.query, headers))
+        bypass = {"x-amz-bypass-governance-retention": "true"}
+        await target.call(attrs.evolve(deletion, headers=bypass))

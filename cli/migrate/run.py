@@ -149,15 +149,12 @@ async def migrate_store(
             is_from_minio = minio is not None or await run.source.is_minio(names)
             if not buckets and (unlisted := await run.source.unlisted_buckets(names)):
                 run.report.add(unlisted)
-            if (
-                run.deletes
-                and not run.accepts_source
-                and (used := await list_used_buckets(run, names))
-            ):
-                return Interruption(_IN_USE.format(", ".join(used[:EXAMPLES_KEPT])), exits.FAILED)
+            used = await list_used_buckets(run, names) if run.deletes or not buckets else []
         except RemoteError as error:
             return Interruption(str(error), status_for_remote(error))
-        run = attrs.evolve(run, is_from_minio=is_from_minio)
+        if used and run.deletes:
+            return Interruption(_IN_USE.format(", ".join(used[:EXAMPLES_KEPT])), exits.FAILED)
+        run = attrs.evolve(run, is_from_minio=is_from_minio, creates_buckets=not used)
         if is_from_minio:
             report_unlike_minio(run)
         if minio is not None:  # first, because the policies of buckets may name users

@@ -28,7 +28,7 @@ async def read_survey(core: Core) -> SnapshotSurvey | None:
 def _is_short_of_space(drive: DriveStatus) -> bool:
     """Large uploads are refused before a drive is full."""
     usage = drive.usage
-    return drive.state in FULL or (usage is not None and usage.free < usage.total * _LOW_SHARE)
+    return drive.state in FULL or (usage is not None and usage.available < usage.total * _LOW_SHARE)
 
 
 def with_snapshots(

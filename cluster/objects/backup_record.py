@@ -25,6 +25,7 @@ class BackupRecord(msgspec.Struct, frozen=True, array_like=True):
     noted: int = 0  # the last of these that its source has recorded in `served`
     restoring: str = ""  # the backup from which this whole store is being restored
     has_identities: bool = False  # that restore has copied them
+    is_running: bool = False  # the run `begun` has not said that it has ended
 
 
 _decoder = msgspec.msgpack.Decoder(BackupRecord)

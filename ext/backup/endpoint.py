@@ -5,6 +5,7 @@ A backup therefore needs one URL for each store, and no admin listener.
 
 from msgspec.structs import replace
 
+from cluster.admin.api.backup import StoreDescription
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.buckets import SetAccountQuota, SetBucketDedup, SetBucketQuota, SetUserQuota
 from cluster.admin.api.healing import GetRepairStatus
@@ -18,7 +19,13 @@ from cluster.admin.api.snapshots import ListSnapshots, RemoveSnapshot
 from cluster.admin.encoding import MAX_REQUEST_BYTES, decode_admin_request, encode_admin_response
 from cluster.admin.service import AdminCall
 from ext.backup.operations import BACKUP_OPERATIONS
-from ext.backup.protocol import BACKUP_PATH, NONCE_QUERY, PROOF_HEADER, prove_response
+from ext.backup.protocol import (
+    BACKUP_PATH,
+    KEEPS_RUNS_QUERY,
+    NONCE_QUERY,
+    PROOF_HEADER,
+    prove_response,
+)
 from ext.identity.callers import describe_caller
 from ext.identity.credentials import NodeCredential
 from ext.site import S3PortSite
@@ -45,6 +52,7 @@ _KINDS = {
     )
 }
 _SIGNED_FOR = QueryService("s3", namespace="")
+_OUTDATED = "this backup keeps its runs, which this command would not respect: upgrade storectl where the command runs"
 _JSON_TYPE = (b"Content-Type", b"application/json")
 
 
@@ -86,6 +94,9 @@ async def _execute(
         result = await site.execute(decode_admin_request(kind, content), caller)
     except AdminError as error:
         raise QueryError("OperationFailed", str(error), error.status) from error
+    has_runs = isinstance(result, StoreDescription) and result.progress and result.progress.begun
+    if has_runs and KEEPS_RUNS_QUERY not in dict(head.parameters):
+        raise QueryError("OutdatedClient", _OUTDATED)
     encoded = encode_admin_response(result)
     proof = prove_response(credential.secret, nonce, encoded)
     headers = [_JSON_TYPE, (PROOF_HEADER.encode(), proof.encode())]

@@ -5,6 +5,7 @@ import hmac
 BACKUP_ROOT = "_storectl"  # no bucket can have this name
 BACKUP_PATH = f"/{BACKUP_ROOT}/".encode()  # the name of an admin operation follows
 NONCE_QUERY = "nonce"
+KEEPS_RUNS_QUERY = "keeps-runs"  # the commands of version 2.1 lack it
 PROOF_HEADER = "x-storectl-proof"
 
 

@@ -29,6 +29,7 @@ async def read_progress(node: Node) -> api.BackupProgress | None:
         noted=record.noted,
         restoring=record.restoring,
         has_identities=record.has_identities,
+        is_running=record.is_running,
     )
 
 
@@ -58,12 +59,14 @@ async def _note_served(context: AdminContext, request: api.NoteServedRun) -> Non
 
 async def _note_held(context: AdminContext, request: api.NoteHeldRun) -> None:
     def change(old: BackupRecord) -> BackupRecord:
-        is_turn = request.run == old.begun if request.is_complete else request.run > old.begun
+        is_turn = request.run == old.begun if request.has_ended else request.run > old.begun
         if not is_turn:
             raise ConfigError("another run of this backup has begun")
         times = _advanced(context.node, old.as_backup, is_complete=request.is_complete)
         noted = request.run if request.is_noted else 0
-        return replace(old, as_backup=times, begun=request.run, noted=noted)
+        return replace(
+            old, as_backup=times, begun=request.run, noted=noted, is_running=not request.has_ended
+        )
 
     await _update(context.node, change)
 

@@ -3,6 +3,7 @@
 from contextlib import suppress
 
 import attrs
+import trio
 
 from cli.migrate.context import Migration
 from cli.migrate.report import Finding
@@ -27,6 +28,7 @@ from cluster.base.errors import ConfigError
 from s3.remote import RemoteError
 
 _WATCH_SECONDS = 2.0
+_HANDOVER_SECONDS = 3 * _WATCH_SECONDS  # in which an earlier run notices this one, and stops
 _ACCEPT = "Once SOURCE has everything that should be kept, run the command a single time with --accept-source"
 _OTHER_STORE = (
     "nothing was changed, because TARGET has data or identities of its own, and is not a copy of SOURCE. Check the "
@@ -80,24 +82,28 @@ class StoreBackup:
 
     async def run(self) -> None:
         """Copies everything, and reports what fails. Raises RemoteError, or ConfigError if another run begins."""
-        if self._run.is_dry_run or not self._number:
+        progress = self._target.description.progress
+        if self._run.is_dry_run or progress is None:
             await self._copy()
             return
-        await self._note(is_complete=False)
+        await self._note(has_ended=False)
+        if progress.is_running:
+            await trio.sleep(_HANDOVER_SECONDS)
         await repeat_during(self._copy, self._require_turn, _WATCH_SECONDS)
+        await self._require_turn()
+        await self._note(has_ended=True)
         if self._run.report.is_complete:
-            await self._require_turn()
-            await self._note(is_complete=True)
             await self._remove_outdated_runs()
 
-    async def _note(self, *, is_complete: bool) -> None:
+    async def _note(self, *, has_ended: bool) -> None:
         """Records the run in the source first, so that a source which lacks a recorded run was rolled back."""
         progress = self._target.description.progress
         assert progress is not None
         is_noted = self._source.description.progress is not None
+        is_complete = has_ended and self._run.report.is_complete
         if is_noted:
             await self._source.call(api.NoteServedRun(progress.store_id, self._number, is_complete))
-        await self._target.call(api.NoteHeldRun(self._number, is_noted, is_complete))
+        await self._target.call(api.NoteHeldRun(self._number, is_noted, has_ended, is_complete))
 
     async def _require_turn(self) -> None:
         """Ends this run once a later one has begun, which must not find old versions written over its own."""

@@ -41,7 +41,7 @@ _OTHER_OWNER = (
 _HALF_RESTORED = "The restore of this bucket has not ended, so it is not copied over its backup. Repeat the restore."
 _NO_MOMENT = "This bucket was copied while it could change, and not as of one moment, because"
 NO_PAST = "The backup was not changed where it would have lost something, because it cannot keep its past:"
-_LOCKED = "Only the target has Object Lock, which cannot be turned off."
+_LOCKED = "Only the backup of this bucket has Object Lock, which cannot be turned off. A restored bucket gets it, too."
 _PAUSED = "Lifecycle rules are disabled in a backup. A restore enables them again."
 
 
@@ -165,7 +165,7 @@ class BucketBackup:
             return
         actual = await self._target.read_settings(self._name)
         if actual.lock.enabled and not wanted.lock.enabled:
-            self._report(_LOCKED)
+            self._report(_LOCKED, is_loss=False)
             wanted = replace(wanted, lock=actual.lock)
         await self._limits.replace_settings(self._name, portable_part(actual), wanted)
         await copy_access(bucket, self._source, self._read_as, self._target)

@@ -19,7 +19,13 @@ from cluster.admin.api.backup import (
 from cluster.admin.api.base import AdminRequest
 from cluster.admin.api.snapshots import ListSnapshots, SnapshotInfo
 from cluster.base.errors import ConfigError
-from ext.backup.protocol import BACKUP_ROOT, NONCE_QUERY, PROOF_HEADER, prove_response
+from ext.backup.protocol import (
+    BACKUP_ROOT,
+    KEEPS_RUNS_QUERY,
+    NONCE_QUERY,
+    PROOF_HEADER,
+    prove_response,
+)
 from s3.buckets.settings import BucketSettings, decode_settings
 from s3.remote import RemoteError, RemoteRequest, RemoteS3, with_retries
 
@@ -105,7 +111,7 @@ async def _call_once[R](server: RemoteS3, request: AdminRequest[R]) -> R:
         "POST",
         BACKUP_ROOT,
         type(request).__name__,
-        {NONCE_QUERY: nonce},
+        {NONCE_QUERY: nonce, KEEPS_RUNS_QUERY: "true"},
         body=msgspec.json.encode(request),
         is_admin_call=True,
     )

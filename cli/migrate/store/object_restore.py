@@ -13,7 +13,7 @@ from cli.migrate.store.client import StoreSide
 from cli.migrate.store.moments import hold_during, release, take_moment
 from cli.migrate.store.restore import read_run
 from cli.migrate.store.runs import describe_run
-from cli.migrate.store.states import BucketState, state_of
+from cli.migrate.store.states import BucketState, is_copy_of, state_of
 from cli.output.console import paragraph, print_warning
 from cli.output.text import format_size, plural, print_line
 from cluster.admin.api.backup import ExtendSnapshot
@@ -106,7 +106,15 @@ class ObjectRestore:
             raise ConfigError(
                 f"the restore of bucket {self._into} has not ended: repeat that first"
             )
-        if present.owner_id != self._backup.buckets[self._name].owner_id:
+        original = self._backup.buckets[self._name]
+        is_same = is_copy_of(original, present) or is_copy_of(present, original)
+        if self._options.into is None and not is_same:
+            raise ConfigError(
+                f"nothing was changed, because bucket {self._name} was created anew, and may lack the policy and the "
+                "other settings of the old one. Delete it and repeat the command to get those and all versions back, "
+                f"or add `--into {self._name}` to get only the current objects"
+            )
+        if present.owner_id != original.owner_id:
             owner = f"bucket {self._into} belongs to another account, {principal_name(present.owner_id)}"
             if self._options.into is None:
                 raise ConfigError(f"{owner}. Name the bucket to restore into with --into")

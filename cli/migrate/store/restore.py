@@ -27,6 +27,8 @@ from cli.migrate.store.states import (
     BucketState,
     gone_since_ms,
     is_copy_of,
+    is_from_other_run,
+    is_used,
     restoring_provenance,
     state_of,
 )
@@ -63,6 +65,10 @@ _OWN_SETTING = (
 _CLOSED = (
     "This bucket is incomplete, so only the root key may use it. Mend the cause and repeat the command, or add "
     "--accept-data-loss to open it as it is."
+)
+_OTHER_RUN = (
+    "An earlier restore has begun to fill this bucket from another run, and a client has written to it since. Repeat "
+    "that restore, or delete the bucket."
 )
 _LOCKED = "Only the store's bucket has Object Lock, which cannot be turned off."
 _LATER_SETTINGS = (
@@ -154,8 +160,20 @@ class Restore:
     async def _fill(self, limits: StoreLimits, name: str, read_as: str) -> None:
         original = self._backup.buckets[name]
 
+        chosen = self.chosen[name]
+        run_ms = 0 if chosen is None else chosen.created_ms
+        present = self._store.buckets.get(name)
+        # What an earlier attempt has copied from another run is still in the backup, and so may be deleted.
+        begins_anew = present is not None and is_from_other_run(present, run_ms)
+        if present is not None and begins_anew and is_used(present):
+            self._report(name, _OTHER_RUN)
+            return
+
         async def prepare(bucket: BucketMigration) -> None:
-            bucket.provenance = restoring_provenance(original)
+            if bucket.is_new:
+                bucket.provenance = restoring_provenance(original, run_ms)
+            elif begins_anew:  # so that the next attempt deletes, too, whichever run it takes
+                bucket.provenance = restoring_provenance(original, -1)
             await prepare_bucket(bucket)
             if original.dedup:
                 await limits.change(SetBucketDedup(name, enabled=True))
@@ -172,7 +190,8 @@ class Restore:
             await self._open(limits, name)
 
         source = ServerSource(self._backup.server, {name: read_as})
-        await migrate_bucket(attrs.evolve(self._run, source=source), name, prepare, finish)
+        run = attrs.evolve(self._run, source=source, deletes=begins_anew)
+        await migrate_bucket(run, name, prepare, finish)
 
     async def _open(self, limits: StoreLimits, name: str) -> None:
         original = self._backup.buckets[name]

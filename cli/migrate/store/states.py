@@ -5,7 +5,7 @@ OWN        none, or only `created`        everybody        applications use it; 
 PARTIAL    backup, closed, partial        the root key     its first backup has not copied the settings yet
 BACKUP     backup, closed                 the root key     each run makes it equal to its original
 GONE       backup, closed, gone=TIME      the root key     a run has found its original deleted
-RESTORING  closed                         the root key     a restore has created it, and is filling it
+RESTORING  closed, run=TIME               the root key     a restore has created it, and is filling it
 """
 
 import enum
@@ -18,6 +18,7 @@ from s3.buckets.provenance import BACKUP, CLOSED
 
 _PARTIAL = "partial"
 _GONE = "gone"
+_RUN = "run"
 
 
 class BucketState(enum.Enum):
@@ -56,7 +57,7 @@ def is_copy_of(copy: BucketOutline, original: BucketOutline) -> bool:
 
 def is_untouched(copy: BucketOutline) -> bool:
     """Returns whether a bucket is a backup in which only runs have changed objects."""
-    return state_of(copy).is_in_backup and not _provenance_of(copy).used_ms
+    return state_of(copy).is_in_backup and not is_used(copy)
 
 
 def judge_backup(
@@ -102,6 +103,16 @@ def gone_since_ms(backup: BucketOutline) -> int | None:
     return int(text) if text.isdecimal() else None
 
 
-def restoring_provenance(backup: BucketOutline) -> Provenance:
-    """Returns the provenance with which a restore creates a bucket."""
-    return Provenance(backup.created_ms, {CLOSED: "1"})
+def restoring_provenance(backup: BucketOutline, run_ms: int) -> Provenance:
+    """Returns the provenance with which a restore creates a bucket, from the run that has ended then, or 0."""
+    return Provenance(backup.created_ms, {CLOSED: "1", _RUN: str(run_ms)})
+
+
+def is_from_other_run(restoring: BucketOutline, run_ms: int) -> bool:
+    """Returns whether an unfinished restore has begun to fill a bucket from another run."""
+    return _provenance_of(restoring).settings.get(_RUN) != str(run_ms)
+
+
+def is_used(copy: BucketOutline) -> bool:
+    """Returns whether a client has changed the objects of a copy."""
+    return _provenance_of(copy).used_ms > 0

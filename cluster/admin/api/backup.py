@@ -37,6 +37,7 @@ class BackupProgress(AdminResponse, frozen=True, kw_only=True):
     noted: int  # the same, if its source has recorded it, and otherwise 0
     restoring: str  # the id of the backup from which this whole store is being restored, or ""
     has_identities: bool  # that restore has copied them
+    is_running: bool  # the run `begun` has not said that it has ended
 
 
 class StoreDescription(AdminResponse, frozen=True):
@@ -189,12 +190,13 @@ class NoteServedRun(AdminRequest[None], frozen=True):
 
 
 class NoteHeldRun(AdminRequest[None], frozen=True):
-    """Records that a run into this backup has begun or is complete. It fails if another one has begun since."""
+    """Records that a run into this backup has begun or has ended. It fails if another one has begun since."""
 
     route = "POST /backup/run/held"
     audience = "root"
     run: _RunNumber
     is_noted: bool  # by its source, with NoteServedRun
+    has_ended: bool = False
     is_complete: bool = False
 
 

@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import sys
 from contextlib import closing
 from types import SimpleNamespace
 
@@ -23,8 +24,10 @@ from tests.e2e.migrate.whole_store import (
     outcome,
     paused_copy,
     policy_text,
+    reached_at,
     read_objects,
     refusal,
+    relay,
     restoration,
     restore,
     signed_by,
@@ -32,7 +35,7 @@ from tests.e2e.migrate.whole_store import (
 )
 from tests.support.drives.directories import list_shards
 from tests.support.e2e.node import running_node
-from tests.support.migrate.stores import LATER, connect, run_to_end
+from tests.support.migrate.stores import LATER, connect, migration, run_to_end
 from tests.support.objects.local_store import noise
 from tests.support.upgrade.release import LAST_RELEASE, check_out_release
 
@@ -176,6 +179,36 @@ def test_a_restore_does_not_take_a_killed_run_for_the_last_one(stores):
 
 
 @pytest.mark.long
+def test_a_restore_that_is_repeated_with_an_earlier_run_leaves_nothing_of_the_later_one(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+    write(s3, {"a ransom note": b"pay", "lost/a": b"garbage"})
+    copy_store(store, backup)
+    write(s3, dict.fromkeys([*ORIGINAL, "a ransom note"]))
+    s3.delete_bucket(**DATA)
+
+    def spoil(data):
+        return data.replace(b"PUT /data/other", b"PUT /data/othex")
+
+    with relay(store, change_requests=spoil) as (url, _):
+        restore(backup, reached_at(url, store), "data", status=1)
+    restore(backup, store, "data", "--run=run-1")
+    assert read_objects(s3, "data") == ORIGINAL
+
+
+@pytest.mark.long
+def test_a_bucket_that_was_made_anew_is_not_taken_for_the_old_one_but_can_be_followed(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+    s3.create_bucket(Bucket="anew", ObjectLockEnabledForBucket=True)
+    copy_store(store, backup)
+    s3.delete_bucket(Bucket="anew")
+    s3.create_bucket(Bucket="anew")
+    s3.put_object(Bucket="anew", Key="k", Body=b"k")
+    assert "was created anew" in restore(backup, store, "anew", status=1)
+    copy_store(store, backup, "--accept-source")
+    assert changes_of(copy_store(store, backup)) == {}
+
+
+@pytest.mark.long
 def test_a_run_copies_one_moment_and_a_restore_spares_what_is_written_meanwhile(stores):
     store, backup, s3 = stores.store, stores.backup, stores.s3
     moment = dict.fromkeys(ORIGINAL, b"one")
@@ -298,6 +331,10 @@ def test_a_backup_of_the_last_release_loses_nothing_before_and_after_its_upgrade
             backup.start()
         backup.storectl("cluster", "upgrade", "--yes").check_returncode()
         copy_store(store, backup)
+        old_job = migration(store, backup, *WHOLE)
+        old_job["args"] = [sys.executable, "-m", "cli.main", *old_job["args"][-5:]]
+        done = subprocess.run(**old_job, cwd=release, capture_output=True, check=False)
+        assert b"upgrade storectl" in b" ".join(done.stderr.split())
         with closing(connect(backup)) as root:
             kept = list_runs(backup, "data")["before-run-1"]
             assert read_objects(root, kept) == ORIGINAL | {"new": b"new"}

@@ -7,7 +7,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.e2e.migrate.whole_store import WHOLE, add_application, read_objects, refusal, signed_by
+from tests.e2e.migrate.whole_store import (
+    WHOLE,
+    add_application,
+    new_store,
+    read_objects,
+    refusal,
+    signed_by,
+    subjects,
+)
 from tests.support.e2e.node import running_node
 from tests.support.metrics.scraping import Scraper, create_token
 from tests.support.migrate.stores import LATER, connect, fill, migrate, snapshot
@@ -140,7 +148,7 @@ def test_a_backup_of_the_whole_store_reads_no_unchanged_version_of_any_account(s
         before = count_all_but_listings(stores)
         sales.create_bucket(Bucket="more", ObjectLockEnabledForBucket=True)
         migrate(*stores.nodes, *WHOLE)
-        assert count_all_but_listings(stores) - before <= 14
+        assert count_all_but_listings(stores) - before <= 15  # four are for its snapshots
         sales.delete_object_tagging(Bucket="sales", Key="k")
     report, heads = counted_run(stores, *WHOLE, operation="HeadObject")
     assert (report["is_complete"], report["counts"]["updated_versions"], heads) == (True, 1, 2)
@@ -166,3 +174,21 @@ def test_after_the_switch_a_run_neither_destroys_new_writes_nor_revives_deleted_
     migrate(*stores.nodes, "switched", "--delete", "--accept-source")
     migrate(*stores.nodes, "switched", "--delete")
     assert read_objects(new, "switched") == read_objects(old, "switched")
+
+
+@pytest.mark.long
+def test_after_the_switch_a_deleted_bucket_is_copied_only_by_its_name(tmp_path):
+    with (
+        new_store(tmp_path / "old") as source,
+        new_store(tmp_path / "new") as target,
+        closing(connect(source)) as old,
+        closing(connect(target)) as new,
+    ):
+        for name in "dropped", "kept":
+            old.create_bucket(Bucket=name)
+        migrate(source, target)
+        new.put_object(Bucket="kept", Key="k")
+        new.delete_bucket(Bucket="dropped")
+        assert subjects(migrate(source, target, status=1)) == ["dropped"]
+        assert [bucket["Name"] for bucket in new.list_buckets()["Buckets"]] == ["kept"]
+        migrate(source, target, "dropped")
