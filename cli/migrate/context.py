@@ -9,6 +9,7 @@ from cli.migrate.provenance import Provenance
 from cli.migrate.report import Finding, MigrationReport
 from cli.migrate.source import MigrationSource
 from ext.remotes.listing import ListedVersion
+from s3.objects.lock import LockDefaults
 from s3.remote import RemoteS3
 
 
@@ -63,7 +64,7 @@ class BucketMigration:
         takes_ids: It keeps versions, and lets them keep the id "null" or a UUID.
         has_acls: The objects of the source may have ACLs, which this run does not copy.
         has_lock: The source bucket has Object Lock.
-        copies_locks: A copy gets the retention and the legal hold of its original.
+        new_locks: If given, a copy gets this default retention, instead of the lock of its original.
         has_order_keys: The source is a storectl cluster, so its version ids can be kept.
         has_gaps: The listing of the source has left something out, so what only the target has may be its copy.
         has_failed_keys: The target lacks something of a key.
@@ -85,7 +86,7 @@ class BucketMigration:
     takes_ids: bool = False
     has_acls: bool = False
     has_lock: bool = False
-    copies_locks: bool = True
+    new_locks: LockDefaults | None = None
     has_order_keys: bool = False
     has_gaps: bool = False
     has_failed_keys: bool = False

@@ -162,8 +162,10 @@ class VersionCopy:
 
     async def _describe(self, headers: Mapping[str, str]) -> dict[str, str]:
         attributes = await self.original.attributes(headers, has_lock=self.bucket.has_lock)
-        if not self.bucket.copies_locks:
-            attributes = attrs.evolve(attributes, lock=Lock())
+        if (defaults := self.bucket.new_locks) is not None:
+            now = self.bucket.run.target.now()
+            lock = defaults.protect(Lock(), now) if defaults.mode else Lock()
+            attributes = attrs.evolve(attributes, lock=lock)
         if self.bucket.lift_encryption and not _is_encrypted(headers):
             await self.bucket.lift_encryption()
         return {**import_headers(self.version, attributes), **self.identity}

@@ -20,6 +20,7 @@ from cluster.admin.api.backup import ExtendSnapshot
 from cluster.admin.api.snapshots import SnapshotInfo
 from cluster.base.errors import ConfigError
 from cluster.base.ids import principal_name
+from s3.objects.lock import LockDefaults
 from s3.remote import RemoteRequest, with_retries
 
 _SHOWN_KEYS = 20
@@ -55,6 +56,7 @@ class ObjectRestore:
     # The store's bucket as the plan has seen it, or why no snapshot of it was taken.
     _before: SnapshotInfo | str = attrs.field(init=False, default="")
     _versioning: str = attrs.field(init=False, default="")
+    _lock: LockDefaults = attrs.field(init=False, factory=LockDefaults)
     _planned: Counter[str] = attrs.field(init=False, factory=Counter)
     _planned_bytes: int = attrs.field(init=False, default=0)
 
@@ -123,6 +125,12 @@ class ObjectRestore:
         settings = await self._store.read_settings(self._into)
         if any(rule.enabled and rule.expires_versions for rule in settings.lifecycle):
             print_warning("The bucket has lifecycle rules, which also expire the restored objects.")
+        self._lock = settings.lock
+        if self._lock.mode:
+            period = f"{self._lock.years}-year" if self._lock.years else f"{self._lock.days}-day"
+            print_warning(
+                f"The restored objects get the bucket's {period} {self._lock.mode} retention."
+            )
         versioning = await ServerSource(self._store.server).setting(self._into, "versioning")
         self._versioning = (versioning and versioning.get("Status")) or ""
         if not self._run.is_dry_run:
@@ -185,7 +193,7 @@ class ObjectRestore:
     async def _add(self, read_as: str) -> None:
         source = ServerSource(self._backup.server, {self._into: read_as})
         run = attrs.evolve(self._run, source=source)
-        bucket = BucketMigration(run=run, name=self._into, copies_locks=False)
+        bucket = BucketMigration(run=run, name=self._into, new_locks=self._lock)
         await add_all(bucket, self._compare(read_as), self._refuse)
 
     def _refuse(self, addition: Addition) -> str:

@@ -129,8 +129,13 @@ def test_a_restore_covers_locked_garbage(stores):
         s3.delete_object(**DATA, Key=key, VersionId="null")
     for _ in range(2):
         copy_store(store, backup)
-    restore(backup, store, "data", "--run=run-1")
+    default = {"Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}}
+    s3.put_object_lock_configuration(
+        **DATA, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", **default}
+    )
+    assert "1-day GOVERNANCE" in restore(backup, store, "data", "--run=run-1")
     assert read_objects(s3, "data") == ORIGINAL
+    assert s3.head_object(**DATA, Key="other")["ObjectLockMode"] == "GOVERNANCE"
     copy_store(store, backup)
 
 
