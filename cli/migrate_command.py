@@ -45,6 +45,9 @@ PARALLEL = click.option(
     show_default=True,
     help="The number of transfers at once.",
 )
+REPORT = click.option(
+    "--report", "findings", type=_WRITTEN, help="Write every finding as a line of JSON."
+)
 _KEPT_RUNS = 10
 _KEPT_DAYS = 30
 
@@ -134,7 +137,7 @@ _KEPT_DAYS = 30
 @click.option(
     "--dry-run", "is_dry_run", is_flag=True, help="Change nothing, and report what is left."
 )
-@click.option("--report", "findings", type=_WRITTEN, help="Write every finding as a line of JSON.")
+@REPORT
 @click.option(
     "--version-ids",
     type=_WRITTEN,

@@ -4,13 +4,14 @@ import os
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import TextIO
 
 import click
 
 from cli import exits
 from cli.commands.options import JSON, YES, parse_duration, parse_local_date
 from cli.exits import exit_on_error, fail
-from cli.migrate_command import PARALLEL, TRUSTED_FILES, parse_url
+from cli.migrate_command import PARALLEL, REPORT, TRUSTED_FILES, parse_url
 from cluster.state.input_files import read_text
 
 _JOB_FILE = Path("/etc/storectl/backup.env")
@@ -54,6 +55,7 @@ _OF_BACKUP = ("STORECTL_ACCESS_KEY", "STORECTL_SECRET_KEY")
 )
 @TRUSTED_FILES
 @PARALLEL
+@REPORT
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="Show the runs and the whole plan.")
 @YES
 @JSON
@@ -72,6 +74,7 @@ def restore_command(
     env_file: Path | None,
     trust: Sequence[Path],
     parallel: int,
+    findings: TextIO | None,
     is_dry_run: bool,
     yes: bool,
     as_json: bool,
@@ -113,6 +116,7 @@ def restore_command(
         as_of_ms=None if as_of is None else _parse_time(as_of, backup.now()),
         run_name=run_name,
         accepts_loss=accepts_loss,
+        findings=findings,
         parallel=parallel,
         is_dry_run=is_dry_run,
         yes=yes,

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from functools import partial
+from typing import TextIO
 
 import attrs
 
@@ -21,6 +22,7 @@ from cluster.admin.api.snapshots import SnapshotInfo
 from cluster.base.errors import ConfigError
 from cluster.base.ids import principal_name
 from s3.objects.lock import LockDefaults
+from s3.protocol.names import is_bucket_name
 from s3.remote import RemoteRequest, with_retries
 
 _SHOWN_KEYS = 20
@@ -37,6 +39,7 @@ class RestoreOptions:
     as_of_ms: int | None
     run_name: str | None
     accepts_loss: bool
+    findings: TextIO | None
     parallel: int
     is_dry_run: bool
     yes: bool
@@ -92,6 +95,8 @@ class ObjectRestore:
         self._backup.act_as_owner(self._name, original)
         if self._into in self._store.buckets:
             await self._examine_bucket()
+        elif not is_bucket_name(self._into):
+            raise ConfigError(f"{self._into!r} cannot be the name of a bucket")
         elif original.owner_id in self._store.description.owner_ids:
             self._store.act_as_owner(self._into, original)
         new = "" if self._into in self._store.buckets else "the new "

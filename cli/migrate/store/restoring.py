@@ -24,6 +24,7 @@ from cli.migrate.store.runs import (
     describe_run,
     find_as_of,
     find_default,
+    format_end,
     is_complete,
     list_runs,
 )
@@ -42,7 +43,7 @@ def run_restore(backup: RemoteS3, store: RemoteS3, options: RestoreOptions) -> N
     run = Migration(
         source=ServerSource(backup),
         target=store,
-        report=MigrationReport(),
+        report=MigrationReport(options.findings),
         parallel=options.parallel,
         is_whole_store=True,
         is_dry_run=options.is_dry_run,
@@ -140,11 +141,9 @@ async def _plan(
 
 def _choose_run(runs: Sequence[SnapshotInfo], options: RestoreOptions) -> SnapshotInfo | None:
     """Prints the runs of a bucket, and returns the wanted one, or None for what the backup has now."""
-    rows = [
-        (run.name, format_time(run.created_ms), "yes" if is_complete(run) else "no") for run in runs
-    ]
+    rows = [(run.name, format_end(run), "yes" if is_complete(run) else "no") for run in runs]
     if rows:
-        table(("run", "ended (UTC)", "complete"), rows)
+        table(("run", "ended", "complete"), rows)
     if options.as_of_ms is not None:
         chosen = find_as_of(runs, options.as_of_ms)
         wanted = f"complete run before {format_time(options.as_of_ms)} UTC"
@@ -156,5 +155,7 @@ def _choose_run(runs: Sequence[SnapshotInfo], options: RestoreOptions) -> Snapsh
     else:
         return find_default(options.bucket or "", runs)
     if chosen is None:
-        raise ConfigError(f"the backup has no {wanted} of this bucket: name one with --run")
+        raise ConfigError(
+            f"the backup has no {wanted} of this bucket: name a listed one, or `{NOW}`, with --run"
+        )
     return chosen

@@ -43,11 +43,16 @@ def is_complete(run: SnapshotInfo) -> bool:
     return run.name.startswith(_COMPLETE)
 
 
+def format_end(run: SnapshotInfo) -> str:
+    """Returns when a run has ended, rounded up and in UTC, so that --as-of finds the run by this text."""
+    return f"{format_time(run.created_ms + 999)}Z"
+
+
 def describe_run(run: SnapshotInfo | None) -> str:
     """Names a run for people. None stands for what the backup has now."""
     if run is None:
         return "what the backup has now, which may not be one moment"
-    return f"{run.name} of {format_time(run.created_ms)} UTC"
+    return f"{run.name} of {format_end(run)}"
 
 
 def find_as_of(runs: Sequence[SnapshotInfo], time_ms: int) -> SnapshotInfo | None:
