@@ -479,7 +479,9 @@ class S3Service:
             if request.head.method not in _READING and (
                 route.key or operation.name == "DeleteObjects"
             ):
-                await note_first_use(context, request)
+                bucket = await access.look_up(request.bucket)
+                if isinstance(bucket, Bucket):
+                    await note_first_use(context, request, bucket)
             return await self._call_handler(handler, operation.name, request.head, trace.memory)
         except ClusterError as error:
             if access.must_conceal(error, request.target):

@@ -3,6 +3,7 @@
 import re
 from functools import partial
 
+from cluster.objects.model import Bucket
 from s3.buckets.provenance import (
     BACKUP,
     CLOSED,
@@ -43,9 +44,8 @@ async def put_bucket_provenance(context: Context, request: S3Request) -> Respons
     return await write_settings(context, request, change, 204)
 
 
-async def note_first_use(context: Context, request: S3Request) -> None:
+async def note_first_use(context: Context, request: S3Request, bucket: Bucket) -> None:
     """Records in a copy that a client is about to change its objects, unless that is known. Raises ClusterError."""
-    bucket = await request.access.bucket(request.bucket)
     if is_unused_copy(bucket) and request.headers.raw(b"user-agent") != OWN_USER_AGENT:
         change = partial(with_first_use, now_ms=int(1000 * context.now()))
         await context.objects.change_bucket(bucket, change_settings(change))

@@ -15,7 +15,8 @@ APPLIED, REFUSED = DeclarationApplied("file", 0), DeclarationRefused("file", "no
     [
         (503, 6, [APPLIED]),  # the seventh attempt begins after 16 seconds
         (503, 9, [REFUSED, APPLIED]),
-        (400, 1, [REFUSED, APPLIED]),
+        (400, 1, [APPLIED]),  # as after a race against another node
+        (400, 2, [REFUSED, APPLIED]),
     ],
 )
 async def test_only_a_lasting_failure_is_reported(

@@ -66,6 +66,9 @@ CASES = {
     "ReplicationLagging": {
         'replication_lag_seconds{bucket="b", destination="west/b"}': ("30x420", "0+60x420")
     },
+    "BackupOutdated": {
+        'cluster_backup_age_seconds{role="source"}': (f"{DAY}x420", f"{2 * DAY}x420")
+    },
     "CertificateExpiring": {
         "tls_certificate_expiry_timestamp_seconds{}": (f"{20 * DAY}x420", f"{10 * DAY}x420")
     },

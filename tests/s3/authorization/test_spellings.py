@@ -48,7 +48,7 @@ class Probe:
 
     questions: set = attrs.field(factory=set)
 
-    def holds(self, facts):
+    def applies(self, facts, *, allow):
         try:
             values = frozenset(
                 (key, tuple(sorted(found))) for key in ALL_KEYS if (found := facts.get(key))
