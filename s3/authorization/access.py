@@ -314,11 +314,10 @@ class RequestAccess:
         own = identity.grants
         is_root = own.everything and not own.limits
         bucket = self._buckets.get(need.bucket)
-        is_special = isinstance(bucket, Bucket) and (
-            bucket.view is not None or admits_only_root(bucket)
-        )
-        if is_special and not self._is_admitted(need, optimistic=optimistic, anywhere=anywhere):
-            return Decision.EXPLICIT_DENY
+        if isinstance(bucket, Bucket) and (bucket.view or admits_only_root(bucket)):
+            decided = self._decide_early(bucket, need, optimistic=optimistic, anywhere=anywhere)
+            if decided is not None:
+                return decided
         if is_root and need.action in _ALWAYS_FOR_ROOT and identity.actor is None:
             return Decision.ALLOW
         meta = None if attributes is None else decode(attributes)
@@ -351,28 +350,30 @@ class RequestAccess:
             return _CLOSED
         return READ_ONLY if bucket.view and not is_shown_by_snapshots(need.action) else ""
 
-    def _is_admitted(self, need: Need, *, optimistic: bool, anywhere: bool) -> bool:
-        """Returns whether the caller has what a closed bucket or a snapshot requires beyond the usual permissions."""
+    def _decide_early(
+        self, bucket: Bucket, need: Need, *, optimistic: bool, anywhere: bool
+    ) -> Decision | None:
+        """Decides for a closed bucket or a snapshot, or returns None if the usual permissions do."""
         identity = self._facts.identity
-        bucket = self._buckets[need.bucket]
-        assert isinstance(bucket, Bucket)
-        if admits_only_root(bucket) and not identity.is_root_key:
-            return False
-        if bucket.view is None:
-            return True
-        is_of_owner = identity.owner_id == bucket_owner_id(bucket) or identity.is_every_owner
-        if not (identity.access_key and is_of_owner and is_shown_by_snapshots(need.action)):
-            return False
+        if bucket.view is not None and not is_shown_by_snapshots(need.action):
+            return Decision.EXPLICIT_DENY
+        if admits_only_root(bucket):
+            # Its policy may be a thief's, and must not keep the root key from restoring.
+            return Decision.ALLOW if identity.is_root_key else Decision.EXPLICIT_DENY
+        if identity.is_every_owner:
+            return None
+        if not (identity.access_key and identity.owner_id == bucket_owner_id(bucket)):
+            return Decision.EXPLICIT_DENY
         # The policy of the bucket has no say, because a stolen key could have written it.
         facts = PermissionFacts(self._facts, need, bucket.owner, None)
         resource = _resource(bucket.own_name, need.key, anywhere=anywhere)
         question = Question(READ_SNAPSHOT, resource, facts, optimistic, anywhere)
         if evaluate(question, identity.grants, _NO_STATEMENTS, is_foreign=False) is Decision.ALLOW:
-            return True
+            return None
         self._last_refusal = DeniedQuestion(
             question, identity.grants, _NO_STATEMENTS, is_foreign=False
         )
-        return False
+        return Decision.EXPLICIT_DENY
 
     def _waives(self, need: Need) -> bool:
         """Returns whether the dialect lets a signed caller send an ACL that is discarded."""
@@ -399,8 +400,7 @@ class RequestAccess:
         else:
             ownership = ownership_of(bucket)
         policy = _NO_STATEMENTS
-        # The policy in a backup may be a thief's, and must not keep the root key from restoring.
-        if settings_of(bucket).policy and not admits_only_root(bucket):
+        if settings_of(bucket).policy:
             policy = bucket_statements(bucket.own_name, bucket.attributes)
             if ownership.owner_id != bucket_owner_id(bucket):
                 # A bucket policy cannot grant access to the object of another account.
