@@ -89,6 +89,12 @@ class DeclaringNode:
         self.file.write_text(json.dumps(declared))
         done = self.node.storectl("apply", str(self.file))
         assert done.returncode == 0, done.stderr
+        # After a refusal the node tries again, and the next reload must not take that outcome for its own.
+        block_until(self._has_applied, describe=self.node.log.read_text)
+
+    def _has_applied(self):
+        log = self.node.log.read_text()
+        return log.rfind("DeclarationApplied") > log.rfind("DeclarationRefused")
 
     def reload(self, declared, outcome="DeclarationApplied"):
         before = self.node.log.read_text().count(outcome)
@@ -170,7 +176,7 @@ def test_neither_a_grant_nor_a_secret_returns_without_the_operator(store):
     store.reload(declared, "DeclarationRefused")
     assert store.has_secret("of-bob", "the second secret")
     assert "storectl apply" in str(store.node.status()["warnings"])
-    assert store.node.storectl("apply", str(store.file)).returncode == 0
+    store.apply(declared)
     store.reload(declared)
     assert store.has_secret("of-bob", "the first secret")
 
