@@ -19,15 +19,26 @@ class BackupGuard:
 
     def __init__(self, core: Coordinator) -> None:
         self._core = core
-        self._is_backup = False
+        self._is_backup: bool | None = None  # until the first answer
         self._due = -math.inf
 
     async def is_backup(self) -> bool:
-        """Reads the store's record at most every ten seconds. A store never ceases to be a backup."""
-        if not self._is_backup and trio.current_time() >= self._due:
+        """Reads the store's record every ten seconds, and keeps the last answer if that fails.
+
+        Raises ClusterError as long as there has been no answer. A store never ceases to be a backup.
+        """
+        if self._is_backup is None:
+            await self._read()
+        elif not self._is_backup and trio.current_time() >= self._due:
+            with trio.move_on_after(_READ_SECONDS), suppress(ClusterError):
+                await self._read()
             self._due = trio.current_time() + _RECHECK_SECONDS
-            if self._core.registers.layout().feature_level >= FIFTH_LEVEL:
-                with trio.move_on_after(_READ_SECONDS), suppress(ClusterError):
-                    record = await backup_document(self._core.registers).read()
-                    self._is_backup = record.begun > 0
-        return self._is_backup
+        return bool(self._is_backup)
+
+    async def _read(self) -> None:
+        has_begun = False
+        if self._core.registers.layout().feature_level >= FIFTH_LEVEL:
+            record = await backup_document(self._core.registers).read()
+            has_begun = record.begun > 0
+        self._is_backup = self._is_backup or has_begun
+        self._due = trio.current_time() + _RECHECK_SECONDS
