@@ -79,7 +79,7 @@ def restore_command(
     yes: bool,
     as_json: bool,
 ) -> None:
-    """Bring objects, a bucket or a whole store back from its backup. It only adds.
+    """Bring objects, a bucket or a whole store back from its backup.
 
     If the store has BUCKET, each object that is missing or differs is written on top of what its key has now. Newer
     keys stay, and whatever is replaced stays in a snapshot for seven days. If the store lacks BUCKET, it is created

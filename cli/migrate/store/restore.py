@@ -1,4 +1,4 @@
-"""Restores what a store has lost altogether: single buckets, or all with the identities. It deletes nothing.
+"""Restores what a store has lost altogether: single buckets, or all with the identities.
 
 A bucket admits only the root key from its creation until it is complete. One last change then gives it its settings and
 opens it. So no application sees it without its policy, and a repeated restore leaves an open bucket alone.
@@ -22,7 +22,11 @@ from cli.migrate.store.identities import compare_identities, copy_identities
 from cli.migrate.store.limits import StoreLimits
 from cli.migrate.store.moments import read_one_moment
 from cli.migrate.store.runs import find_as_of, find_default, list_runs
-from cli.migrate.store.settings import list_own_settings, plan_restored_settings
+from cli.migrate.store.settings import (
+    list_own_settings,
+    plan_restored_settings,
+    without_public_access,
+)
 from cli.migrate.store.states import (
     BucketState,
     gone_since_ms,
@@ -63,7 +67,7 @@ _OWN_SETTING = (
     "and then set it again."
 )
 _CLOSED = (
-    "This bucket is incomplete, so only the root key may use it. Mend the cause and repeat the command, or add "
+    "This bucket is incomplete, so only the root key may use it. Fix the cause and repeat the command, or add "
     "--accept-data-loss to open it as it is."
 )
 _OTHER_RUN = (
@@ -72,8 +76,8 @@ _OTHER_RUN = (
 )
 _LOCKED = "Only the store's bucket has Object Lock, which cannot be turned off."
 _LATER_SETTINGS = (
-    "A backup has only the latest settings, which may be those of an intruder. Check the policy of this bucket. Its "
-    "lifecycle rules stay disabled, because they could remove what was restored."
+    "A backup has only the latest settings, which may be those of an intruder. So public access to this bucket is "
+    "blocked, and its lifecycle rules stay disabled. Check its policy, its ACL and its rules before you change that."
 )
 
 
@@ -206,6 +210,7 @@ class Restore:
             self._report(name, _LOCKED)
             wanted = replace(wanted, lock=actual.lock)
         if self.is_earlier:
+            wanted = without_public_access(wanted)
             self._report(name, _LATER_SETTINGS, is_loss=False)
         if original.quota_bytes or original.quota_objects:
             await limits.keep_own_quotas(name)

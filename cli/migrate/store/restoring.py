@@ -134,6 +134,11 @@ async def _plan(
             is_earlier=is_earlier,
             accepts_loss=options.accepts_loss,
         )
+    if options.accepts_loss:
+        raise ConfigError(
+            "nothing was changed, because --accept-data-loss only opens a bucket that is restored as a whole. Leave "
+            "it out to restore objects"
+        )
     objects = ObjectRestore(run, backup, store, name, chosen, options)
     await objects.plan()
     return objects

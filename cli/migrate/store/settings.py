@@ -55,6 +55,12 @@ def plan_restored_settings(
     return with_provenance(restored, Provenance(backup.created_ms))
 
 
+def without_public_access(settings: BucketSettings) -> BucketSettings:
+    """Returns settings under which public policies and ACLs have no effect. Uploads are refused no more than before."""
+    block = replace(settings.block, ignore_acls=True, restrict=True)
+    return replace(settings, block=block, has_block=True)
+
+
 def with_provenance(settings: BucketSettings, provenance: Provenance) -> BucketSettings:
     """Returns the settings with another provenance."""
     return PROVENANCE_SETTING.set_to(StoredProvenance(provenance.encode()))(settings)

@@ -1,5 +1,6 @@
 """A backup keeps its runs, and `storectl restore` brings objects back from them without destroying anything."""
 
+import json
 import shutil
 import subprocess
 import sys
@@ -103,12 +104,33 @@ def test_a_folder_comes_back_two_runs_later_and_nothing_newer_is_lost(stores):
     assert snapshots_of(store) == [before]
 
 
+def test_a_bucket_from_an_earlier_run_is_not_opened_by_a_later_public_policy(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+    public = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+    policy = {"Version": "2012-10-17", "Statement": [public | {"Resource": "arn:aws:s3:::data/*"}]}
+    s3.delete_public_access_block(**DATA)
+    s3.put_bucket_policy(**DATA, Policy=json.dumps(policy))
+    url = f"{store.endpoint}/data/other"
+    assert httpx2.get(url).status_code == 200
+    copy_store(store, backup)
+    write(s3, dict.fromkeys(ORIGINAL))
+    s3.delete_bucket(**DATA)
+    assert "public access to this bucket is blocked" in restore(
+        backup, store, "data", "--run=run-1"
+    )
+    assert httpx2.get(url).status_code == 403
+    assert read_objects(s3, "data") == ORIGINAL
+    s3.delete_public_access_block(**DATA)
+    assert httpx2.get(url).status_code == 200
+
+
 @pytest.mark.long
 def test_a_restore_takes_one_key_another_bucket_or_only_what_is_missing(stores):
     store, backup, s3 = stores.store, stores.backup, stores.s3
     write(s3, {"lost/a": None, "other": b"edited"})
     assert "no such object" in restore(backup, store, "data", "--key=lost/", status=1)
     assert "no complete run" in restore(backup, store, "data", "--as-of=1d", status=1)
+    assert "Leave it out" in restore(backup, store, "data", "--accept-data-loss", status=1)
     assert "Check the order" in restore(store, backup, "data", status=1)
     restore(backup, store, "data", "--key=other", "--into=aside", "--as-of=0s")
     assert read_objects(s3, "aside") == {"other": b"other"}

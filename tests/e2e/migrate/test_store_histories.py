@@ -11,10 +11,12 @@ import pytest
 from cli.client import send_request
 from cli.output.text import format_time
 from cluster.admin.api import buckets, iam
+from cluster.admin.api.backup import ListBucketOutlines
 from tests.e2e.migrate.whole_store import (
     WHOLE,
     History,
     add_application,
+    as_owner,
     changes_of,
     copy_store,
     kill_when,
@@ -45,6 +47,15 @@ def kill_at_random(store, backup, rng):
         command.wait()
 
 
+def allow_public_access(node):
+    """Lifts the block with which the buckets of an earlier run are opened, because it hides public grants."""
+    for outline in send_request(node.state, ListBucketOutlines()):
+        with closing(as_owner(node, outline.owner_id.partition(":")[0])) as s3:
+            block = s3.get_public_access_block(Bucket=outline.bucket)
+            assert block["PublicAccessBlockConfiguration"]["IgnorePublicAcls"]
+            s3.delete_public_access_block(Bucket=outline.bucket)
+
+
 def read_keys(node):
     """Returns the versions of all buckets with their ACLs. Settings and identities have no past."""
     state = read_store(node, [])
@@ -72,6 +83,7 @@ def test_a_restored_backup_equals_the_original(tmp_path, seed):
         for number, (moment, keys) in enumerate(moments.items()):
             with new_store(tmp_path / str(number)) as earlier:
                 restore(backup, earlier, f"--as-of={moment}Z")
+                allow_public_access(earlier)
                 assert read_keys(earlier) == keys
         original = read_store(store, history.pairs)
         restore(backup, new)
