@@ -170,8 +170,8 @@ async def _merge_listings(
         if not key_copies and original.key <= highest_key:
             key_copies = await list_copies(bucket, original.key)
         highest_key = max(highest_key, original.key)
-        for version in original.versions[-1:]:
-            bucket.newest_ms = max(bucket.newest_ms, version.mtime_ms)
+        if original.versions:
+            bucket.newest_ms = max(bucket.newest_ms, original.versions[-1].mtime_ms)
         await jobs.send((original.key, original.versions, key_copies))
         original = await originals.next()
     for key, key_copies in passed.items():

@@ -54,7 +54,7 @@ class DeclarationLedger(msgspec.Struct, frozen=True):
     def with_enforced(self, enforced: Iterable[ValueDigest]) -> DeclarationLedger:
         """Returns the ledger after an operator has applied these values.
 
-        New fields may fill only half of it, so that other files leave room for those of `apply.file`.
+        New fields may fill only half of it, so that other files leave space for those of `apply.file`.
         """
         has_room = self.size < MAX_LEDGER_BYTES // 2
         values = dict(self.values)

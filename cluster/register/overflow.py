@@ -7,7 +7,7 @@ its kept versions when they are many or large:
     overflow register: FillSpill
     record: EndOverflow                                             the record drops them
 
-Nothing ever returns from an overflow register, so whoever reads the record first and these afterwards misses nothing.
+Nothing ever returns from an overflow register, so a reader of first the record and then these misses nothing.
 
 A record that has overflow registers loses a kept version only by such a move, even if no snapshot needs it. A drive
 could otherwise not tell whether the data of that version has become garbage.

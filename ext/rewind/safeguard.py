@@ -11,7 +11,7 @@ from cluster.objects.snapshots.taking import NoSnapshotError
 from ext.snapshots.taking import check_possible, take_checked
 
 _KEPT_MS = 7 * 86_400_000
-# Whoever may change the objects of a bucket can cause these snapshots, and must not crowd out the others.
+# Any key that may change the objects of a bucket can cause these snapshots, so they have a limit of their own.
 _MAX_SAFEGUARDS = 64
 _MAX_FOR_ROOT = 400  # so that they cannot keep the root key from a rewind either
 

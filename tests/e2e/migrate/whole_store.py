@@ -87,7 +87,7 @@ def list_runs(backup, bucket):
 def as_owner(node, account="sales"):
     """Returns a client with the root key, which acts as an account."""
     ids = send_request(node.state, GetStoreDescription()).owner_ids
-    (owner_id,) = (one for one in ids if one.partition(":")[0] == account)
+    (owner_id,) = (known for known in ids if known.partition(":")[0] == account)
     s3 = connect(node)
     s3.meta.events.register(
         "before-sign", lambda request, **_: request.headers.add_header(ACTS_AS, owner_id)
