@@ -123,7 +123,7 @@ class RemoteS3:
         proxy: It is asked for a tunnel to a server with TLS, and otherwise gets the requests.
         user_agent: With the default, storectl answers as AWS does, even if it has a dialect.
         owners: For each bucket, the value of the header ACTS_AS in the requests about it.
-        is_storectl: Whether a response to HeadBucket has shown that the server is storectl.
+        is_storectl: Whether a response, such as that to HeadBucket, has shown that the server is storectl.
     """
 
     url: str

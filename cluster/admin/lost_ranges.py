@@ -16,8 +16,10 @@ from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM
 from cluster.node.core import Core
+from cluster.objects.model import BucketSummary
 from cluster.objects.sharing.spaces import find_spaces
-from cluster.register.keys import AFTER_SYSTEM, end_of, object_key, object_row
+from cluster.objects.snapshots.changes import with_loss
+from cluster.register.keys import AFTER_SYSTEM, end_of, object_key, object_row, spills_span
 from cluster.register.shared import SpacePart
 
 _NAMING_SECONDS = 3.0
@@ -115,12 +117,22 @@ async def give_up_ranges(core: Core, drive: LostRows, *, force: bool) -> None:
             lost.start < end_of(prefix) and prefix < lost.stop for prefix in referrer_prefixes
         )
     }
+    for bucket in buckets:
+        if bucket.uses_snapshots and _overlaps(bucket, drive.losses().ranges):
+            await core.store.context.buckets.change_snapshots(bucket, lambda old, _: with_loss(old))
     while lost := _find_range(drive, lambda lost: lost.number in expendable):
         await _end_page(core, drive, lost, force=force)
     if drive.losses().ranges:
         raise ConfigError(
             f"a range remains, without which deduplicated data that is in use could be deleted: {_SALVAGE}"
         )
+
+
+def _overlaps(bucket: BucketSummary, ranges: Sequence[LostRange]) -> bool:
+    """Returns whether versions of a bucket may lie in one of these ranges."""
+    objects = object_row(bucket.bucket_id, b"")
+    spans = (objects, end_of(objects)), spills_span(bucket.bucket_id)
+    return any(lost.start < stop and start < lost.stop for start, stop in spans for lost in ranges)
 
 
 def _find_range(drive: LostRows, is_wanted: Callable[[LostRange], bool]) -> LostRange | None:

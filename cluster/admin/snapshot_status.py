@@ -1,28 +1,23 @@
 """Adds the snapshots to the status of the cluster."""
 
 from collections.abc import Sequence
-from contextlib import suppress
 
-import trio
 from msgspec.structs import replace
 
 from cluster.admin.api.snapshots import SnapshotSummary
 from cluster.admin.api.status import ClusterStatus
-from cluster.base.errors import ClusterError
+from cluster.admin.document_reads import read_if_possible
 from cluster.drives.drive import FULL, DriveStatus
 from cluster.node.core import Core
 from cluster.objects.snapshots.overview import SnapshotSurvey, overview_document
 
-_READ_SECONDS = 3.0
 _LOW_SHARE = 0.1
 
 
 async def read_survey(core: Core) -> SnapshotSurvey | None:
     """Returns what is known of all snapshots, or None if that cannot be read now."""
-    if not core.describe_lost_quorum():
-        with trio.move_on_after(_READ_SECONDS), suppress(ClusterError):
-            return (await overview_document(core.registers).read()).survey
-    return None
+    overview = await read_if_possible(core, overview_document(core.registers))
+    return None if overview is None else overview.survey
 
 
 def _is_short_of_space(drive: DriveStatus) -> bool:

@@ -83,7 +83,9 @@ async def _note_restore(context: AdminContext, request: api.NoteRestore) -> None
 async def _take_snapshot(context: AdminContext, request: api.TakeCopySnapshot) -> SnapshotInfo:
     store = context.node.store
     now_ms = context.node.core.runtime.wall_ms()
-    wanted = Snapshot(0, request.name, now_ms, SnapshotKind.BACKUP)
+    wanted = Snapshot(
+        0, request.name, now_ms, SnapshotKind.BACKUP, access_digest=request.access_digest
+    )
     if request.seconds:
         expires_ms = now_ms + 1000 * request.seconds
         wanted = replace(wanted, kind=SnapshotKind.TEMPORARY, expires_ms=expires_ms)

@@ -96,6 +96,8 @@ class Comparison:
             return True
         if (current.etag, current.size) != (original.etag, original.size):
             return False
+        if current.has_grants and not original.has_grants:
+            return False
         if current.has_attributes_of(original):
             return True
         assert self._present_as is not None

@@ -95,6 +95,7 @@ async def read_side(server: RemoteS3) -> StoreSide:
         if error.code not in _OF_OTHER_SERVERS:
             raise
         raise RemoteError(server.url, 400, error.code, _UNSUPPORTED) from error
+    server.is_storectl = True
     buckets: dict[str, BucketOutline] = {}
     while page := await _call(server, ListBucketOutlines(next(reversed(buckets), ""))):
         buckets |= {outline.bucket: outline for outline in page}

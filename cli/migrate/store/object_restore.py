@@ -12,7 +12,7 @@ from cli.migrate.server import ServerSource
 from cli.migrate.store.additions import Addition, Comparison, RestoredKeys, add_all
 from cli.migrate.store.client import StoreSide
 from cli.migrate.store.moments import hold_during, release, take_moment
-from cli.migrate.store.restore import read_run
+from cli.migrate.store.restore import read_run, report_losses
 from cli.migrate.store.runs import describe_run
 from cli.migrate.store.states import BucketState, is_copy_of, state_of
 from cli.output.console import paragraph, print_warning
@@ -176,6 +176,7 @@ class ObjectRestore:
     async def run(self) -> None:
         """Carries the plan out, and reports what fails. Raises RemoteError."""
         self._run.report.counts.buckets = 1
+        report_losses(self._run, self._name, self._chosen)
         if self._run.is_dry_run:
             return
         if self._into not in self._store.buckets:

@@ -23,9 +23,10 @@ from cli.migrate.store.limits import StoreLimits
 from cli.migrate.store.moments import read_one_moment
 from cli.migrate.store.runs import find_as_of, find_default, list_runs
 from cli.migrate.store.settings import (
+    digest_access,
     list_own_settings,
     plan_restored_settings,
-    without_public_access,
+    without_grants,
 )
 from cli.migrate.store.states import (
     BucketState,
@@ -75,9 +76,15 @@ _OTHER_RUN = (
     "that restore, or delete the bucket."
 )
 _LOCKED = "Only the store's bucket has Object Lock, which cannot be turned off."
-_LATER_SETTINGS = (
-    "A backup has only the latest settings, which may be those of an intruder. So public access to this bucket is "
-    "blocked, and its lifecycle rules stay disabled. Check its policy, its ACL and its rules before you change that."
+_LATER_GRANTS = (
+    "The backup has only the latest policy and ACL of this bucket, which may have been changed after that run, even by "
+    "an intruder. So the restored bucket grants nothing by them, and ignores the public ACLs of objects. Read the "
+    "latest ones in the backup with its root key, and set again what you trust."
+)
+_PAUSED = "These lifecycle rules are the latest ones, and stay disabled. Check them before you enable them."
+_LOSSES = (
+    "This run has lost objects, which were given up in the backup. A later run has those that the "
+    "store still had then."
 )
 
 
@@ -88,7 +95,7 @@ class Restore:
     Attributes:
         chosen: The run of each bucket to restore, or None for what the backup has now.
         is_whole: The identities and the quotas of accounts are restored, too.
-        is_earlier: The operator has asked for an earlier time, so the latest settings may be unwanted.
+        is_earlier: The operator has asked for an earlier time, so the latest lifecycle rules may be unwanted.
         accepts_loss: A bucket is opened although some of its objects could not be copied.
     """
 
@@ -183,9 +190,10 @@ class Restore:
                 await limits.change(SetBucketDedup(name, enabled=True))
 
         async def finish(bucket: BucketMigration) -> None:
+            has_losses = report_losses(self._run, name, chosen)
             if bucket.is_new and self._run.is_dry_run:
                 return
-            if (bucket.has_gaps or bucket.has_failed_keys) and not self.accepts_loss:
+            if (has_losses or bucket.has_gaps or bucket.has_failed_keys) and not self.accepts_loss:
                 self._report(name, _CLOSED)
                 return
             await copy_access(bucket, self._backup, read_as, self._store)
@@ -209,9 +217,12 @@ class Restore:
         if actual.lock.enabled and not wanted.lock.enabled:
             self._report(name, _LOCKED)
             wanted = replace(wanted, lock=actual.lock)
-        if self.is_earlier:
-            wanted = without_public_access(wanted)
-            self._report(name, _LATER_SETTINGS, is_loss=False)
+        chosen = self.chosen[name]
+        if chosen is not None and chosen.access_digest != digest_access(settings):
+            wanted = without_grants(wanted)
+            self._report(name, _LATER_GRANTS, is_loss=False)
+        if self.is_earlier and wanted.lifecycle:
+            self._report(name, _PAUSED, is_loss=False)
         if original.quota_bytes or original.quota_objects:
             await limits.keep_own_quotas(name)
             await limits.copy_bucket_quota(name)
@@ -224,6 +235,14 @@ def is_restorable(present: BucketOutline | None, original: BucketOutline) -> boo
     if present is None:
         return True
     return state_of(present) is BucketState.RESTORING and is_copy_of(present, original)
+
+
+def report_losses(run: Migration, bucket: str, chosen: SnapshotInfo | None) -> bool:
+    """Reports if a run no longer has all that it has copied, and returns whether that is so."""
+    has_losses = chosen is not None and chosen.has_losses
+    if has_losses:
+        run.report.add(Finding(is_loss=True, reason=_LOSSES, bucket=bucket))
+    return has_losses
 
 
 async def read_run(

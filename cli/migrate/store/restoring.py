@@ -21,11 +21,11 @@ from cli.migrate.store.object_restore import ObjectRestore, RestoreOptions
 from cli.migrate.store.restore import Restore, is_restorable, plan_whole_restore
 from cli.migrate.store.runs import (
     NOW,
+    describe_completeness,
     describe_run,
     find_as_of,
     find_default,
     format_end,
-    is_complete,
     list_runs,
 )
 from cli.migrate.store.states import state_of
@@ -146,7 +146,7 @@ async def _plan(
 
 def _choose_run(runs: Sequence[SnapshotInfo], options: RestoreOptions) -> SnapshotInfo | None:
     """Prints the runs of a bucket, and returns the wanted one, or None for what the backup has now."""
-    rows = [(run.name, format_end(run), "yes" if is_complete(run) else "no") for run in runs]
+    rows = [(run.name, format_end(run), describe_completeness(run)) for run in runs]
     if rows:
         table(("run", "ended", "complete"), rows)
     if options.as_of_ms is not None:

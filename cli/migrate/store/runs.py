@@ -43,6 +43,13 @@ def is_complete(run: SnapshotInfo) -> bool:
     return run.name.startswith(_COMPLETE)
 
 
+def describe_completeness(run: SnapshotInfo) -> str:
+    """Says for people whether a run is complete."""
+    if not is_complete(run):
+        return "no"
+    return "it has lost objects since" if run.has_losses else "yes"
+
+
 def format_end(run: SnapshotInfo) -> str:
     """Returns when a run has ended, rounded up and in UTC, so that --as-of finds the run by this text."""
     return f"{format_time(run.created_ms + 999)}Z"

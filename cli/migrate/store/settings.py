@@ -1,7 +1,9 @@
 """Decides which settings a bucket gets in a backup, and when it is restored. There is no I/O here."""
 
+import hashlib
 import json
 
+import msgspec
 from msgspec.structs import replace
 
 from cli.migrate.provenance import Provenance
@@ -55,10 +57,18 @@ def plan_restored_settings(
     return with_provenance(restored, Provenance(backup.created_ms))
 
 
-def without_public_access(settings: BucketSettings) -> BucketSettings:
-    """Returns settings under which public policies and ACLs have no effect. Uploads are refused no more than before."""
-    block = replace(settings.block, ignore_acls=True, restrict=True)
-    return replace(settings, block=block, has_block=True)
+def digest_access(settings: BucketSettings) -> str:
+    """Identifies the settings by which a bucket grants access."""
+    access = settings.policy, settings.policy_ids, settings.acl, settings.ownership, settings.block
+    return hashlib.sha256(msgspec.msgpack.encode(access)).hexdigest()[:32]
+
+
+def without_grants(settings: BucketSettings) -> BucketSettings:
+    """Returns settings that grant nothing, and under which the public ACLs of objects have no effect. Denials stay."""
+    denials = _denials_of(settings.policy)
+    policy = json.dumps(json.loads(settings.policy) | {"Statement": denials}) if denials else ""
+    block = replace(settings.block, ignore_acls=True)
+    return replace(settings, acl=None, policy=policy, block=block, has_block=True)
 
 
 def with_provenance(settings: BucketSettings, provenance: Provenance) -> BucketSettings:

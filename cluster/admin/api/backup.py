@@ -212,7 +212,8 @@ class NoteRestore(AdminRequest[None], frozen=True):
 class TakeCopySnapshot(AdminRequest[SnapshotInfo], frozen=True):
     """Takes the snapshot that keeps a run of a backup, or with `seconds` a temporary one.
 
-    A name that is taken gets a suffix.
+    A name that is taken gets a suffix. `access_digest` stays with the snapshot, so that a restore can tell whether the
+    bucket's policy, ACL or block of public access have changed since.
     """
 
     route = "POST /backup/snapshot/take"
@@ -220,6 +221,7 @@ class TakeCopySnapshot(AdminRequest[SnapshotInfo], frozen=True):
     bucket: Name
     name: Name
     seconds: _Seconds = 0
+    access_digest: Annotated[str, msgspec.Meta(max_length=64)] = ""
 
 
 class ExtendSnapshot(AdminRequest[None], frozen=True):

@@ -24,6 +24,7 @@ from cluster.metadata.register_client import RegisterRef
 from cluster.objects.model import NULL_VERSION, Bucket
 from cluster.objects.read.get import StoredObject
 from cluster.objects.sharing.referrers import body_ref
+from cluster.objects.snapshots.changes import with_loss
 from cluster.objects.snapshots.pruning import drop_lost_version
 from cluster.objects.snapshots.reading import find_held
 from cluster.objects.spill.overflow import read_page
@@ -85,6 +86,7 @@ class GivingUp:
         if not lost:
             raise ConfigError(_INTACT)
         for version in lost:
+            await self._mark_snapshots(version.born, version.ended)
             if not version.ended:
                 await self._store.delete(
                     self._bucket,
@@ -116,6 +118,8 @@ class GivingUp:
         ceiling_ms = await self._require_corrupt(ref)
         if not is_part(ref.row) and await self._has_other_registers(ref):
             raise ConfigError("older versions of the key are intact, and would be lost as well")
+        if not is_part(ref.row):
+            await self._mark_snapshots()
         floor = RaiseFloor(floor=floor_at(ceiling_ms), epoch=members.epoch)
         replies = await registers.ask_each([(drive, floor) for drive in members.drives])
         if not all(isinstance(reply, Done) for reply in replies):
@@ -135,6 +139,11 @@ class GivingUp:
         if not any(isinstance(reply, Accepted) for reply in replies):
             raise OutcomeUnknownError("no drive has confirmed the deletion: try again")
         await registers.confirm(ref, rewrite=True)
+
+    async def _mark_snapshots(self, born: int = 0, ended: int = 0) -> None:
+        """Comes before the deletion, so that no snapshot ever lacks a version without saying so."""
+        buckets = self._store.context.buckets
+        await buckets.change_snapshots(self._bucket, lambda old, _: with_loss(old, born, ended))
 
     async def _has_other_registers(self, ref: RegisterRef) -> bool:
         registers = self._store.context.registers

@@ -43,6 +43,17 @@ def without_snapshots(old: Snapshots, removed: Collection[Snapshot], generation:
     return replace(old, taken=remaining, unpruned=generation + 1)
 
 
+def with_loss(old: Snapshots, born: int = 0, ended: int = 0) -> Snapshots:
+    """Marks the snapshots that show a lost version. The defaults stand for a version of unknown age."""
+    taken = tuple(
+        replace(snapshot, has_losses=True)
+        if born <= snapshot.generation and not 0 < ended <= snapshot.generation
+        else snapshot
+        for snapshot in old.taken
+    )
+    return replace(old, taken=taken)
+
+
 def as_pruned(old: Snapshots, unpruned: int) -> Snapshots:
     """Notes that the space is free, unless another snapshot was removed since the record had this `unpruned`."""
     return replace(old, unpruned=0) if old.unpruned == unpruned else old

@@ -104,24 +104,46 @@ def test_a_folder_comes_back_two_runs_later_and_nothing_newer_is_lost(stores):
     assert snapshots_of(store) == [before]
 
 
-def test_a_bucket_from_an_earlier_run_is_not_opened_by_a_later_public_policy(stores):
+def test_a_bucket_from_an_earlier_run_is_not_opened_by_later_grants(stores):
     store, backup, s3 = stores.store, stores.backup, stores.s3
-    public = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
-    policy = {"Version": "2012-10-17", "Statement": [public | {"Resource": "arn:aws:s3:::data/*"}]}
+    stranger = add_application(store, "stranger", "lab")
+    public = {
+        "Effect": "Allow",
+        "Principal": "*",
+        "Action": "s3:GetObject",
+        "Resource": ["arn:aws:s3:::data", "arn:aws:s3:::data/*"],
+    }
+    named = public | {"Principal": {"AWS": "arn:aws:iam::lab:root"}, "Action": "s3:ListBucket"}
+    denial = public | {"Effect": "Deny", "Action": "s3:DeleteObjectVersion"}
     s3.delete_public_access_block(**DATA)
-    s3.put_bucket_policy(**DATA, Policy=json.dumps(policy))
-    url = f"{store.endpoint}/data/other"
-    assert httpx2.get(url).status_code == 200
+    s3.put_bucket_policy(**DATA, Policy=json.dumps({"Statement": [public, named, denial]}))
+    s3.put_bucket_acl(**DATA, GrantRead="id=lab")
     copy_store(store, backup)
-    write(s3, dict.fromkeys(ORIGINAL))
-    s3.delete_bucket(**DATA)
-    assert "public access to this bucket is blocked" in restore(
-        backup, store, "data", "--run=run-1"
-    )
-    assert httpx2.get(url).status_code == 403
-    assert read_objects(s3, "data") == ORIGINAL
-    s3.delete_public_access_block(**DATA)
-    assert httpx2.get(url).status_code == 200
+
+    def restore_bucket(run):
+        write(s3, dict.fromkeys(ORIGINAL))
+        s3.delete_bucket(**DATA)
+        report = restore(backup, store, "data", f"--run={run}")
+        assert read_objects(s3, "data") == ORIGINAL
+        anonymous = httpx2.get(f"{store.endpoint}/data/other").status_code
+        return "grants nothing" in report, anonymous, outcome(store, stranger, "data")
+
+    assert restore_bucket("run-2") == (False, 200, "allowed")
+    assert restore_bucket("run-1") == (True, 403, "AccessDenied")
+    assert json.loads(s3.get_bucket_policy(**DATA)["Policy"])["Statement"] == [denial]
+
+
+@pytest.mark.long
+def test_a_restored_object_is_private_and_a_lost_acl_is_reported(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+    s3.put_object_acl(**DATA, Key="other", ACL="public-read")
+    assert httpx2.get(f"{store.endpoint}/data/other").status_code == 200
+    copy_store(store, backup)
+    assert "0 objects to add and 1 to replace" in restore(backup, store, "data", "--run=run-1")
+    assert httpx2.get(f"{store.endpoint}/data/other").status_code == 403
+    write(s3, {"other": None})
+    assert "had an ACL" in restore(backup, store, "data", status=1)
+    assert httpx2.get(f"{store.endpoint}/data/other").status_code == 403
 
 
 @pytest.mark.long
@@ -321,6 +343,16 @@ def test_no_report_calls_a_damaged_or_outdated_backup_complete(stores):
         "heal", "give-up", "data", "lost/b", "--version-id=null", "--yes"
     ).check_returncode()
     assert changes_of(copy_store(store, backup)) == {"copied_versions": 1}
+    write(stores.s3, dict.fromkeys([*ORIGINAL, "new"]))
+    assert "has lost objects" in restore(backup, store, "data", "--run=run-1", status=1)
+    assert read_objects(stores.s3, "data") == {"lost/a": b"a", "other": b"other"}
+    restore(backup, store, "data")
+    write(stores.s3, dict.fromkeys([*ORIGINAL, "new"]))
+    stores.s3.delete_bucket(**DATA)
+    assert "has lost objects" in restore(backup, store, "data", "--run=run-1", status=1)
+    assert outcome(store, stores.pair, "data") == "AccessDenied"
+    restore(backup, store, "data", "--run=run-1", "--accept-data-loss", status=1)
+    assert outcome(store, stores.pair, "data") == "allowed"
 
 
 @pytest.mark.long

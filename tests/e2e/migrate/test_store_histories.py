@@ -48,11 +48,9 @@ def kill_at_random(store, backup, rng):
 
 
 def allow_public_access(node):
-    """Lifts the block with which the buckets of an earlier run are opened, because it hides public grants."""
+    """Lifts the block that a bucket gets if its grants have changed since the run, because it hides public ACLs."""
     for outline in send_request(node.state, ListBucketOutlines()):
         with closing(as_owner(node, outline.owner_id.partition(":")[0])) as s3:
-            block = s3.get_public_access_block(Bucket=outline.bucket)
-            assert block["PublicAccessBlockConfiguration"]["IgnorePublicAcls"]
             s3.delete_public_access_block(Bucket=outline.bucket)
 
 

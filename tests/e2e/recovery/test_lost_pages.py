@@ -9,6 +9,7 @@ from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage
 from cluster.admin.api.healing import GetRepairStatus
 from cluster.admin.api.scrub_verdict import GetScrubVerdict
+from cluster.admin.api.snapshots import ListSnapshots
 from cluster.admin.api.status import GetClusterStatus
 from cluster.engine.local.index_damage.former_indexes import find_former_indexes
 from tests.support.disks.index_pages import leaf_with_keys, settle_index
@@ -96,7 +97,10 @@ def test_a_store_of_one_drive_names_what_it_has_lost_until_that_is_given_up(tmp_
         assert node.storectl("heal", "status", "--wait").returncode == 1
         run(node, "scrub", "start", "--wait", status=exits.FAILED)
 
+        run(node, "snapshot", "create", "bucket")
         run(node, "heal", "give-up-keys", str(drive), "--yes")
+        (listed,) = send_request(node.state, ListSnapshots("bucket")).buckets
+        assert [snapshot.has_losses for snapshot in listed.snapshots] == [True]
         assert {status for status, _ in find_unreadable(node).values()} == {404}
         assert ask(node, "PUT", lost[0])[0] == 200
         assert list_keys(node) == [*before, lost[0], *behind]
