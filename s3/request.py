@@ -13,6 +13,7 @@ from cluster.base.clock_trust import ClockVerdict
 from cluster.base.errors import ClusterError
 from cluster.base.fair_budget import MAX_WAIT_SECONDS, holding
 from cluster.base.ids import DEFAULT_ACCOUNT, BucketId
+from cluster.objects.deleted_copies import DeletedCopies
 from cluster.objects.model import Bucket, Object, Objects
 from s3.bodies.decoding import SignedBody
 from s3.dialect import S3Dialect
@@ -197,6 +198,7 @@ class Context:
     find_registered: FindRegistered = _nothing_registered
     # Returns the names of the buckets that were imported from MinIO in place, or None if there was no such import.
     find_imported_buckets: Callable[[], Awaitable[Collection[str] | None]] = _nothing_imported
+    deleted_copies: DeletedCopies | None = None
     ignores_public_acls: bool = False  # see ext.api.Extension
     default_cors: DefaultCors | None = None
     dialect: S3Dialect | None = None

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.cross_check import MAX_DISORDER
-from cli.migrate.identification import identify_source, save_provenance
+from cli.migrate.identification import identify_source, save_provenance, was_copy_deleted
 from cli.migrate.keys import list_copies, migrate_key
 from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
@@ -30,6 +30,11 @@ _OTHER_SOURCE = (
 _OF_BACKUP = (
     "This bucket is part of a backup, and was not copied, because it would lose its lifecycle rules, its ACLs and its "
     "quota. Use `storectl restore`."
+)
+_DELETED = (
+    "This bucket was copied before, and its copy was then deleted from the target, so it was not copied again. To copy "
+    "it again, run the command a single time with only this bucket's name and --accept-source. To leave it out, name "
+    "the other buckets."
 )
 _MAY_BE_DELETED = (
     "The target lacks this bucket, and clients already use its other copies, so it may have been deleted on purpose. "
@@ -87,8 +92,10 @@ async def migrate_bucket(
         originals = await run.source.listing(name, report)
         first = await originals.next()  # fails for a missing bucket, before anything is created
         is_accepted = await identify_source(bucket)
-        if bucket.is_from_backup and not run.is_whole_store:
+        if bucket.birth.is_backup and not run.is_whole_store:
             run.report.add(Finding(is_loss=True, reason=_OF_BACKUP, bucket=name))
+        elif await was_copy_deleted(bucket):
+            run.report.add(Finding(is_loss=True, reason=_DELETED, bucket=name))
         elif bucket.is_new and not run.creates_buckets:
             run.report.add(Finding(is_loss=True, reason=_MAY_BE_DELETED, bucket=name))
         elif is_accepted:

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping
 import attrs
 import trio
 
-from cli.migrate.provenance import Provenance
+from cli.migrate.provenance import BucketBirth, Provenance
 from cli.migrate.report import Finding, MigrationReport
 from cli.migrate.source import MigrationSource
 from ext.remotes.listing import ListedVersion
@@ -21,7 +21,7 @@ class Migration:
         parallel: How many keys are handled at once, and how many bodies are in transit at once.
         deletes: What the source does not have is deleted from the target.
         accepts_source: The operator lets the source prevail, although it is not the one that was copied before, or
-            although clients have changed the target.
+            although clients have changed or deleted its copies.
         is_whole_store: The run is a backup or a restore, which also copies what S3 cannot express.
         is_quick: Versions that the target already has are not examined.
         verifies: The data of all versions is read from both sides and compared.
@@ -70,7 +70,7 @@ class BucketMigration:
         has_failed_keys: The target lacks something of a key.
         is_new: The target did not have the bucket before this run.
         is_known: An earlier run has copied this very bucket into the target.
-        is_from_backup: The source bucket is part of a backup of a whole store.
+        birth: When and as what the source bucket was created.
         target_headers: The target's response to HeadBucket, unless it `is_new`.
         provenance: The record that the target should have, or None if its versions are of unknown origin.
         stored_provenance: The record that it has.
@@ -92,7 +92,7 @@ class BucketMigration:
     has_failed_keys: bool = False
     is_new: bool = False
     is_known: bool = False
-    is_from_backup: bool = False
+    birth: BucketBirth = attrs.field(factory=BucketBirth)
     target_headers: Mapping[str, str] = attrs.field(factory=dict)
     provenance: Provenance | None = None
     stored_provenance: Provenance | None = None

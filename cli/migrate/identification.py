@@ -6,6 +6,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from cli.migrate.context import BucketMigration, Migration
+from cli.migrate.imported_target import read_import_status
 from cli.migrate.plan import plan_key
 from cli.migrate.provenance import Provenance, judge_source
 from ext.remotes.answers import head
@@ -19,7 +20,7 @@ async def identify_source(bucket: BucketMigration) -> bool:
     """Notes what both sides are, and returns whether the run may go on. It writes nothing. Raises RemoteError."""
     run = bucket.run
     birth = await run.source.birth(bucket.name, is_minio=run.is_from_minio)
-    bucket.is_from_backup = birth.is_backup
+    bucket.birth = birth
     first = Provenance(birth.created_ms, copied_ms=0)
     headers = await _head_target(bucket.run, bucket.name)
     if headers is None:
@@ -48,6 +49,21 @@ async def identify_source(bucket: BucketMigration) -> bool:
         return False
     bucket.provenance = Provenance(birth.created_ms, known.settings)
     return True
+
+
+async def was_copy_deleted(bucket: BucketMigration) -> bool:
+    """Returns whether the target has deleted a copy of an identified bucket, unless the source prevails.
+
+    A copy of the same name counts, unless it was provably that of another bucket. Raises RemoteError.
+    """
+    run = bucket.run
+    if bucket.stored_provenance is not None or run.accepts_source or run.is_whole_store:
+        return False
+    status = await with_retries(partial(read_import_status, run.target, bucket.name))
+    deleted = Provenance.parse(status.deleted_copy) if status else None
+    if deleted is None:
+        return False
+    return judge_source(bucket.birth, deleted.created_ms, target_ms=0) is not False
 
 
 async def list_used_buckets(run: Migration, names: Sequence[str]) -> list[str]:

@@ -63,18 +63,18 @@ async def _find_imported_buckets(
 ) -> list[str] | None:
     """Returns those buckets that the target has imported, or None if it has not imported MinIO at all."""
     async with aclosing(source), aclosing(target):
-        if await _read_status(target, bucket="") is None:
+        if await read_import_status(target, bucket="") is None:
             return None
         imported = []
         for name in buckets or await source.bucket_names():
-            status = await with_retries(partial(_read_status, target, name))
+            status = await with_retries(partial(read_import_status, target, name))
             if status is not None and status.is_bucket_imported:
                 imported.append(name)
         return imported
 
 
-async def _read_status(target: RemoteS3, bucket: str) -> ImportStatus | None:
-    """Returns None if the target has not imported MinIO. Raises ConfigError if it does not tell, and RemoteError."""
+async def read_import_status(target: RemoteS3, bucket: str) -> ImportStatus | None:
+    """Returns None if the target has no status. Raises ConfigError if it does not tell, and RemoteError."""
     try:
         _, body = await target.call(RemoteRequest("GET", query={IMPORT_STATUS: bucket}))
     except RemoteError as error:

@@ -142,7 +142,7 @@ async def _reconcile(
         if copy in refused:
             bucket.report(_UNDELETABLE, key, copy)
         elif copy is not replaced:
-            reason = _NOT_IN_BACKUP if bucket.is_from_backup else _SURPLUS
+            reason = _NOT_IN_BACKUP if bucket.birth.is_backup else _SURPLUS
             bucket.report(reason, key, copy, is_loss=False)
 
 

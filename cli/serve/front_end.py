@@ -22,6 +22,7 @@ from cluster.base.supervision import keep_running
 from cluster.node.coordinator import Coordinator
 from cluster.node.preparation import find_state_directory
 from cluster.node.waits import NodeWaits
+from cluster.objects.deleted_copies import DeletedCopies
 from cluster.objects.import_state import read_imported_buckets
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import StateDirectory
@@ -212,6 +213,7 @@ def _make_context(
         find_id=core.directory.find_id,
         find_registered=core.registries.find_settings,
         find_imported_buckets=partial(read_imported_buckets, core.registers),
+        deleted_copies=DeletedCopies(core.registers),
         shares=shares,
     )
 

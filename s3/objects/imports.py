@@ -53,7 +53,7 @@ TAGS_CHANGED_ELEMENT = "TagsChangedMs"  # if a client has replaced the tags
 GRANTS_ELEMENT = "HasGrants"  # if the version has an ACL, or belongs to another account
 REPLICA_ATTRIBUTES = "storectl-replica"  # the sub-resource of PutReplicaAttributes
 IMPORT_STATUS = "storectl-import"  # the sub-resource of GetImportStatus; its value names a bucket
-NOTHING_IMPORTED = "NoSuchConfiguration"  # its error code unless the store has imported MinIO
+NOTHING_IMPORTED = "NoSuchConfiguration"  # its error code if there is no ImportStatus
 # AWS uses these actions for the same purposes.
 MAY_IMPORT = "s3:ReplicateObject"
 MAY_IMPORT_MARKER = "s3:ReplicateDelete"
@@ -80,10 +80,11 @@ class ChangeTimes(msgspec.Struct, frozen=True, array_like=True):
     hold_ms: int = 0
 
 
-class ImportStatus(msgspec.Struct, frozen=True):
-    """The answer to GetImportStatus of a store that has imported MinIO's volumes in place."""
+class ImportStatus(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The answer to GetImportStatus of a store that has imported MinIO in place, or has a deleted copy of that name."""
 
     is_bucket_imported: bool  # also if the bucket has been deleted since
+    deleted_copy: str = ""  # its provenance; see DeletedCopies
 
 
 def takes_ids(headers: Mapping[str, str]) -> bool:

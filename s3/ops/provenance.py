@@ -1,14 +1,16 @@
-"""Records in a bucket what it is the copy of, and whether clients have changed it since (ADR 43)."""
+"""Records in a bucket what it is the copy of, and whether clients have changed or deleted it since (ADR 43)."""
 
 import re
 from functools import partial
 
 from cluster.objects.model import Bucket
+from s3.buckets.ownership import bucket_owner_id
 from s3.buckets.provenance import (
     BACKUP,
     CLOSED,
     PROVENANCE_SETTING,
     StoredProvenance,
+    admits_only_root,
     is_unused_copy,
     with_first_use,
 )
@@ -49,3 +51,11 @@ async def note_first_use(context: Context, request: S3Request, bucket: Bucket) -
     if is_unused_copy(bucket) and request.headers.raw(b"user-agent") != OWN_USER_AGENT:
         change = partial(with_first_use, now_ms=int(1000 * context.now()))
         await context.objects.change_bucket(bucket, change_settings(change))
+
+
+async def note_deletion(context: Context, bucket: Bucket) -> None:
+    """Records that a bucket is about to be deleted, if it is the copy of a migration. Raises ClusterError."""
+    provenance = PROVENANCE_SETTING.of(bucket)
+    if context.deleted_copies is None or provenance is None or admits_only_root(bucket):
+        return
+    await context.deleted_copies.record(bucket_owner_id(bucket), bucket.name, provenance.text)

@@ -50,6 +50,10 @@ def counted_run(stores, *arguments, **labels):
     return report, count() - before
 
 
+def bucket_names(s3):
+    return [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
+
+
 def count_all_but_listings(stores):
     """Runs a backup. The listings for its progress and the checks of its turn depend on time, and are left out."""
 
@@ -176,19 +180,49 @@ def test_after_the_switch_a_run_neither_destroys_new_writes_nor_revives_deleted_
     assert read_objects(new, "switched") == read_objects(old, "switched")
 
 
+def test_a_deleted_copy_comes_back_only_with_consent(stores):
+    old, new = stores.old, stores.new
+    old.create_bucket(Bucket="retired")
+    old.put_object(Bucket="retired", Key="k", Body=b"old")
+    migrate(*stores.nodes, "retired")
+    new.delete_object(Bucket="retired", Key="k")
+    new.delete_bucket(Bucket="retired")
+
+    (finding,) = migrate(*stores.nodes, "retired", status=1)["findings"]
+    assert "--accept-source" in finding["reason"]
+    assert "retired" not in bucket_names(new)
+    new.create_bucket(Bucket="retired")
+    migrate(*stores.nodes, "retired", status=1)
+    assert read_objects(new, "retired") == {}
+    migrate(*stores.nodes, "retired", "--accept-source")
+    migrate(*stores.nodes, "retired")
+    assert read_objects(new, "retired") == {"k": b"old"}
+
+
 @pytest.mark.long
-def test_after_the_switch_a_deleted_bucket_is_copied_only_by_its_name(tmp_path):
+def test_a_run_of_all_buckets_tells_deleted_copies_from_new_buckets(tmp_path):
     with (
         new_store(tmp_path / "old") as source,
         new_store(tmp_path / "new") as target,
         closing(connect(source)) as old,
         closing(connect(target)) as new,
     ):
-        for name in "dropped", "kept":
+        for name in "dropped", "reused":
             old.create_bucket(Bucket=name)
         migrate(source, target)
-        new.put_object(Bucket="kept", Key="k")
-        new.delete_bucket(Bucket="dropped")
-        assert subjects(migrate(source, target, status=1)) == ["dropped"]
-        assert [bucket["Name"] for bucket in new.list_buckets()["Buckets"]] == ["kept"]
-        migrate(source, target, "dropped")
+        for name in "dropped", "reused":
+            new.delete_bucket(Bucket=name)
+        old.delete_bucket(Bucket="reused")
+        for name in "added", "reused":
+            old.create_bucket(Bucket=name)
+        for options in ["--dry-run"], [], ["--delete"]:
+            assert subjects(migrate(source, target, *options, status=1)) == ["dropped"]
+        assert bucket_names(new) == ["added", "reused"]
+        migrate(source, target, "dropped", "--accept-source")
+        migrate(source, target)
+
+        new.put_object(Bucket="added", Key="k")
+        old.create_bucket(Bucket="late")
+        assert subjects(migrate(source, target, status=1)) == ["late"]
+        migrate(source, target, "late")
+        assert bucket_names(new) == ["added", "dropped", "late", "reused"]
