@@ -20,6 +20,8 @@ SERVERS = {
 }
 # In a file system, photos/ comes before photos.txt, and in S3 after it.
 SEVERAL_PAGES = ["photos.txt", *(f"photos/{number:04}" for number in range(1001))]
+# Wherever a page of these ends, its marker changes if it is decoded once too often or too seldom.
+ODD_PAGES = [f"a b+c%20&<ü>😀 {number:04} +%2F?#" for number in range(2100)]
 
 
 @pytest.fixture(scope="module", params=SERVERS)
@@ -51,6 +53,21 @@ def put_all(s3, bucket, keys):
 def objects(s3, bucket):
     pages = s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
     return {entry["Key"]: entry["Size"] for page in pages for entry in page.get("Contents", ())}
+
+
+def read_all(s3, bucket):
+    """Returns the body of each object."""
+    return {
+        key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in objects(s3, bucket)
+    }
+
+
+def read_history(s3, bucket, key):
+    """Returns the bodies of a key's versions, oldest first, and the number of its delete markers."""
+    pages = list(s3.get_paginator("list_object_versions").paginate(Bucket=bucket, Prefix=key))
+    ids = [entry["VersionId"] for page in pages for entry in page.get("Versions", ())]
+    bodies = [s3.get_object(Bucket=bucket, Key=key, VersionId=one)["Body"].read() for one in ids]
+    return bodies[::-1], sum(len(page.get("DeleteMarkers", ())) for page in pages)
 
 
 def losses(report):
@@ -107,3 +124,34 @@ def test_versions_keep_their_order_and_a_faulty_listing_fails_the_run(kind, serv
     assert ["leaves out keys" in loss["reason"] for loss in losses(report)] == [True] * skips_keys
     assert report["counts"]["deleted_versions"] == 0
     assert objects(new, "versioned") == objects(old, "versioned")
+
+
+def test_pages_may_end_at_odd_keys(servers, clients):
+    old, new = clients
+    old.create_bucket(Bucket="odd")
+    put_all(old, "odd", ODD_PAGES)
+    migrate(*servers, "odd")
+    assert objects(new, "odd") == objects(old, "odd")
+    assert read_all(new, "odd") == {key: key.encode() for key in ODD_PAGES}
+    counts = migrate(*servers, "odd", "--delete", "--quick")["counts"]
+    assert (counts["present_versions"], counts["deleted_versions"]) == (len(ODD_PAGES), 0)
+
+
+def test_the_versions_of_an_odd_key_may_fill_several_pages(kind, servers, clients):
+    if kind in {"garage", "rclone"}:
+        pytest.skip("it has no versions")
+    old, new = clients
+    before, deep, after = ODD_PAGES[:3]
+    old.create_bucket(Bucket="deep")
+    old.put_bucket_versioning(Bucket="deep", VersioningConfiguration={"Status": "Enabled"})
+    put_all(old, "deep", [before, after])
+    bodies = [b"%d" % number for number in range(1050)]
+    for number, body in enumerate(bodies):
+        old.put_object(Bucket="deep", Key=deep, Body=body)
+        if number % 100 == 0:
+            old.delete_object(Bucket="deep", Key=deep)
+    migrate(*servers, "deep")
+    assert read_all(new, "deep") == read_all(old, "deep")
+    assert read_history(new, "deep", deep) == read_history(old, "deep", deep) == (bodies, 11)
+    counts = migrate(*servers, "deep", "--delete", "--quick")["counts"]
+    assert (counts["copied_versions"], counts["deleted_versions"]) == (0, 0)
