@@ -1,5 +1,6 @@
 """What the methods of the service Objects work with: messages in and out, and S3 operations for the caller."""
 
+import re
 from collections.abc import Iterable, Mapping
 from itertools import chain
 from typing import Any
@@ -13,7 +14,7 @@ from grpc import StatusCode
 from ext.grpc.calls import CallStatus, GrpcCall
 from s3.delegation import DelegatedS3, S3Call, S3Caller, read_document
 from s3.errors import S3Error
-from s3.http.guard import MAX_HEAD_BYTES, is_header
+from s3.http.guard import MAX_HEAD_BYTES
 from s3.http.server import ServerSettings
 from s3.protocol.messages import (
     NO_BODY,
@@ -25,6 +26,8 @@ from s3.protocol.messages import (
 )
 
 _PASSED_ON = frozenset({b"user-agent", b"traceparent"})
+_FIELD_NAME = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")  # RFC 9110, section 5
+_CONTROL = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f]")
 # These would change which operation runs, or how its body is framed or its caller is identified.
 _RESERVED = frozenset(
     {
@@ -123,7 +126,7 @@ class GrpcExchange:
         if sum(map(len, fields)) > MAX_HEAD_BYTES:
             raise S3Error("InvalidArgument", "The fields of the request are too long.")
         for name, value in items:
-            if not is_header(name, value):
+            if not _FIELD_NAME.fullmatch(name) or _CONTROL.search(value):
                 raise S3Error("InvalidArgument", f"{name.decode()!r} is not a valid HTTP header.")
         return S3Call(method, bucket, key, query=query, headers=Headers(items))
 

@@ -1,7 +1,8 @@
 """Serves one HTTP/1.1 connection.
 
-guard.py parses each request head, body.py reads the body, and responses.py formats the head of the response. Responses
-bypass h11, because its writer costs more than the rest of a small GET. Each request therefore needs a new h11 parser.
+guard.py has h11 parse each request head, body.py reads the body, and responses.py formats the head of the response.
+Responses bypass h11, because its writer costs more than the rest of a small GET. Each request therefore needs a new h11
+parser.
 """
 
 import math

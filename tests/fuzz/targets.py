@@ -2,10 +2,11 @@
 
 from tests.fuzz import bodies, identities, minio, peers, volumes
 from tests.fuzz.harness import FuzzTarget
-from tests.support.fuzz import heads
+from tests.support.fuzz import head_grammar, heads
 
 TARGETS = {
     "http": FuzzTarget(heads.serve_connection, heads.connection_seeds, 20 << 10),
+    "http-head": FuzzTarget(head_grammar.parse_by_grammar, head_grammar.head_seeds),
     "sigv4": FuzzTarget(heads.verify_version_4, heads.version_4_seeds),
     "sigv2": FuzzTarget(heads.verify_version_2, heads.version_2_seeds),
     "xml": FuzzTarget(bodies.send_document, bodies.document_seeds, 64 << 10),

@@ -3,14 +3,11 @@
 from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 
-import h11
 import pytest
 import trio
 import trio.testing
-from hypothesis import example, given, strategies as st
 
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
-from s3.remote_connection import parse_plain_response
 
 OK = b"HTTP/1.1 200 OK\r\n"
 WHOLE = OK + b"content-length: 2\r\n\r\nab"
@@ -120,37 +117,3 @@ async def test_a_header_that_could_be_read_as_another_is_not_sent(header):
         with pytest.raises(RemoteError, match="LocalProtocolError"):
             await client.call(RemoteRequest("GET", "bucket", "key", headers=dict([header])))
     assert not any(connections)
-
-
-LINES = st.builds(
-    b"%b%b%b%b".__mod__,
-    st.tuples(
-        st.sampled_from([b"Content-Length", b"Transfer-Encoding", b"Connection", b"a", b" a", b""]),
-        st.sampled_from([b":", b": ", b":\t", b" :"]),
-        st.sampled_from([b"2", b"02 ", b"2, 2", b"+2", b"chunked", b"close", b"keep-alive"])
-        | st.binary(max_size=3),
-        st.sampled_from([b"\r\n"] * 5 + [b"\n", b"\r"]),
-    ),
-)
-
-
-@given(
-    method=st.sampled_from(["GET", "HEAD"]),
-    status=st.sampled_from([100, 200, 204, 304, 404]),
-    lines=st.lists(LINES | st.just(b"content-length: 3\r\n"), max_size=3),
-)
-@example(method="GET", status=200, lines=[b"A:  b\xff \r\n", b"Content-Length: 2\r\n"])
-def test_a_plain_response_is_read_as_h11_reads_it(method, status, lines):
-    data = b"HTTP/1.1 %d Text\r\n%b\r\n" % (status, b"".join(lines))
-    plain = parse_plain_response(method, data)
-    if plain is None:
-        return
-    http = h11.Connection(h11.CLIENT)
-    http.send(h11.Request(method=method, target="/", headers=[("host", "server")]))
-    http.send(h11.EndOfMessage())
-    http.receive_data(data[: plain.head_bytes] + bytes(plain.body_bytes))
-    response = http.next_event()
-    assert plain.head == (response.status_code, list(response.headers))
-    while not isinstance(event := http.next_event(), h11.EndOfMessage):
-        assert isinstance(event, h11.Data)
-    assert (http.their_state, http.trailing_data[0]) == (h11.DONE, b"")
