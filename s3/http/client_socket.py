@@ -8,7 +8,7 @@ import trio
 
 from cluster.base.capacity import memory_share
 from cluster.base.low_water import wait_for_bytes
-from cluster.transport.tls.stream import RECORD_BYTES
+from cluster.transport.tls.session import RECORD_BYTES
 from s3.http.progress import ClientProgress
 from s3.protocol.messages import BodyError
 

@@ -16,7 +16,8 @@ import trio
 from cluster.base.low_water import wait_for_bytes
 from cluster.transport.base import Blob, CallStream, OnBytes
 from cluster.transport.progress import Progress, count_tcp_bytes
-from cluster.transport.tls.stream import RECORD_BYTES, TlsStream
+from cluster.transport.tls.session import RECORD_BYTES
+from cluster.transport.tls.stream import TlsStream
 
 # An ssl.MemoryBIO never shrinks, so this bounds the memory of each direction of a connection.
 _PIECE_BYTES: Final = 128 << 10
@@ -33,10 +34,7 @@ class DedicatedStream(CallStream):
         """`tls` must wrap `tcp`. `on_end` is called when the stream of an RPC is closed."""
         self._socket = tcp.socket
         self._on_end = on_end
-        self._tls = tls.session
-        self._incoming = tls.incoming
-        self._outgoing = tls.outgoing
-        self._has_input = tls.has_input
+        self._session = tls.session
         self._is_kept = False  # the connection stays open when the current RPC ends
         self._is_last = False  # the accepting side ends the connection with the current RPC
         self._is_receiving = False  # a task waits for the socket
@@ -66,13 +64,13 @@ class DedicatedStream(CallStream):
         try:
             os.read(self._socket.fileno(), 1)
         except OSError as error:
-            return isinstance(error, BlockingIOError) and not self._has_input()
+            return isinstance(error, BlockingIOError) and not self._session.has_input()
         return False
 
     async def wait_for_rpc(self) -> bool:
         """Waits for the first bytes of the next RPC. Returns False if the connection is closed instead."""
         with suppress(trio.BrokenResourceError):
-            if self._has_input():
+            if self._session.has_input():
                 await trio.lowlevel.checkpoint()
             else:
                 await self._receive_records(wait=True)
@@ -94,12 +92,12 @@ class DedicatedStream(CallStream):
         self._is_kept = False  # an interrupted message ends the connection
         try:
             for number, piece in enumerate(pieces, 1):
-                self._tls.write(piece)
+                self._session.tls.write(piece)
                 if ends_connection and number == len(pieces):
                     with suppress(ssl.SSLError):  # it would wait for the peer's close_notify
-                        self._tls.unwrap()
-                if self._outgoing.pending >= _PIECE_BYTES or number == len(pieces):
-                    unsent = memoryview(self._outgoing.read())
+                        self._session.tls.unwrap()
+                if self._session.outgoing.pending >= _PIECE_BYTES or number == len(pieces):
+                    unsent = memoryview(self._session.outgoing.read())
                     while True:
                         written = self._write(unsent)
                         unsent = unsent[written:]
@@ -133,11 +131,11 @@ class DedicatedStream(CallStream):
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
         """See trio.abc.ReceiveStream. It returns at most one TLS record, so a body after a message is not copied."""
         self._check_open()
-        if not self._has_input():
+        if not self._session.has_input():
             await self._receive_records(wait=True)
         while True:
             try:
-                return self._tls.read(min(max_bytes or RECORD_BYTES, RECORD_BYTES))
+                return self._session.tls.read(min(max_bytes or RECORD_BYTES, RECORD_BYTES))
             except ssl.SSLWantReadError:
                 pass
             except ssl.SSLError as error:
@@ -147,29 +145,24 @@ class DedicatedStream(CallStream):
     async def fill(self, buffers: list[memoryview], on_bytes: OnBytes) -> Blob:
         """See CallStream. It decrypts directly into the buffers, so it never receives bytes beyond them."""
         self._check_open()
-        read = self._tls.read
+        session = self._session
         missing_bytes = sum(map(len, buffers))
-        undecrypted = 0  # bytes of an incomplete record that OpenSSL has taken
         while buffers:
             buffer = buffers.pop()
-            while buffer:
-                undecrypted += self._incoming.pending
+            while True:
                 try:
-                    # The type stubs do not know that read() returns a count when it is given a buffer.
-                    count: int = read(RECORD_BYTES, buffer)  # type: ignore[assignment]
-                except ssl.SSLWantReadError:
-                    count = -1  # the next record is incomplete
+                    count = session.decrypt_into(buffer)
                 except ssl.SSLError as error:
                     raise self._lost(error) from error
-                if count > 0:
-                    buffer = buffer[count:]
-                    missing_bytes -= count
-                    undecrypted = 0
-                elif count < 0:
-                    await self._receive_records(wait=False, expected=missing_bytes - undecrypted)
-                    on_bytes(self._incoming.pending)
-                else:
+                buffer = buffer[count:]
+                missing_bytes -= count
+                if not buffer:
+                    break
+                if session.has_ended:
                     raise self._lost("the peer has closed it")
+                expected = missing_bytes - session.partial_bytes
+                await self._receive_records(wait=False, expected=expected)
+                on_bytes(session.incoming.pending)
         return b""
 
     async def _receive_records(self, *, wait: bool, expected: int = 0) -> None:
@@ -187,7 +180,7 @@ class DedicatedStream(CallStream):
             raise self._lost(error) from error
         if not count:
             raise self._lost("the peer has closed it")
-        self._incoming.write(_ciphertext[:count])
+        self._session.incoming.write(_ciphertext[:count])
 
     def _read(self) -> int | None:
         """Reads into the shared buffer. Returns the count, which is 0 at the end, or None if no bytes have come."""

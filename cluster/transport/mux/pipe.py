@@ -9,7 +9,8 @@ import trio
 from cluster.base.low_water import wait_for_bytes
 from cluster.transport.mux.stream import Waiter
 from cluster.transport.progress import ByteCounts, count_tcp_bytes
-from cluster.transport.tls.stream import RECORD_BYTES, TlsStream
+from cluster.transport.tls.session import RECORD_BYTES
+from cluster.transport.tls.stream import TlsStream
 
 _READ_BYTES: Final = 256 << 10
 _CONNECTION_ERRORS: Final = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)

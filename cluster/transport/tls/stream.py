@@ -7,8 +7,9 @@ from typing import Final
 import trio
 from trio.abc import Stream
 
+from cluster.transport.tls.session import TlsSession
+
 _RECEIVE_BYTES: Final = 256 << 10
-RECORD_BYTES: Final = 16 << 10
 
 
 class TlsStream(Stream):
@@ -28,22 +29,17 @@ class TlsStream(Stream):
         server_name: str | None = None,
     ) -> None:
         self._transport = transport
-        self.incoming = ssl.MemoryBIO()
-        self.outgoing = ssl.MemoryBIO()
-        self.session = context.wrap_bio(
-            self.incoming, self.outgoing, server_side=server_side, server_hostname=server_name
-        )
-        self._has_ended = False  # close_notify has arrived
+        self.session = TlsSession(context, server_side=server_side, server_name=server_name)
 
     @property
     def protocol(self) -> str | None:
         """The protocol negotiated by ALPN."""
-        return self.session.selected_alpn_protocol()
+        return self.session.tls.selected_alpn_protocol()
 
     @property
     def peer_certificate(self) -> bytes | None:
         """The peer's certificate, as DER."""
-        return self.session.getpeercert(binary_form=True)
+        return self.session.tls.getpeercert(binary_form=True)
 
     async def do_handshake(self) -> None:
         """Performs the handshake. Raises trio.BrokenResourceError or ssl.SSLError."""
@@ -51,7 +47,7 @@ class TlsStream(Stream):
             failure = None
             is_done = False
             try:
-                self.session.do_handshake()
+                self.session.tls.do_handshake()
                 is_done = True
             except ssl.SSLWantReadError:
                 pass
@@ -73,16 +69,16 @@ class TlsStream(Stream):
         """Encrypts data into TLS records, which must be sent in order. Raises trio.BrokenResourceError."""
         try:
             if data:
-                self.session.write(data)
+                self.session.tls.write(data)
         except ssl.SSLError as error:
             raise trio.BrokenResourceError(f"TLS failed: {error}") from error
-        return self.outgoing.read()
+        return self.session.outgoing.read()
 
     def decrypt(self, data_untrusted: bytes) -> bytes:
         """Decrypts received bytes, and returns the data of all complete records. Raises trio.BrokenResourceError."""
-        self.incoming.write(data_untrusted)
+        self.session.incoming.write(data_untrusted)
         data = self._read(sys.maxsize)
-        if self._has_ended:
+        if self.session.has_ended:
             raise trio.BrokenResourceError("the peer has closed the TLS session")
         return data
 
@@ -95,42 +91,27 @@ class TlsStream(Stream):
         limit = max_bytes or _RECEIVE_BYTES
         while True:
             data = self._read(limit)
-            if data or self._has_ended:
+            if data or self.session.has_ended:
                 await trio.lowlevel.checkpoint()
                 return data
             if not await self._receive_records():
                 return b""
 
-    def has_input(self) -> bool:
-        """Returns whether received bytes have yet to be read. Asking is much cheaper than a read that fails."""
-        return bool(self.incoming.pending or self.session.pending())
-
     def _read(self, limit: int) -> bytes:
-        """Decrypts up to `limit` bytes of the complete records that have arrived. Raises trio.BrokenResourceError."""
-        pieces = []
-        size = 0
         try:
-            while size < limit and not self._has_ended and self.has_input():
-                pieces.append(self.session.read(min(RECORD_BYTES, limit - size)))
-                size += len(pieces[-1])
-                self._has_ended = not pieces[-1]
-        except ssl.SSLWantReadError:
-            pass
-        except ssl.SSLZeroReturnError:
-            self._has_ended = True
+            return self.session.decrypt(limit)
         except ssl.SSLError as error:
             raise trio.BrokenResourceError(f"TLS failed: {error}") from error
-        return b"".join(pieces)
 
     async def _receive_records(self) -> bool:
         """Waits for more bytes. Returns False at the end of the stream."""
         data = await self._transport.receive_some(_RECEIVE_BYTES)
-        self.incoming.write(data)
+        self.session.incoming.write(data)
         return bool(data)
 
     async def _flush(self) -> None:
         """Sends the records that the TLS session has produced."""
-        await self._transport.send_all(self.outgoing.read())
+        await self._transport.send_all(self.session.outgoing.read())
 
     async def aclose(self) -> None:
         """See trio.abc.AsyncResource."""

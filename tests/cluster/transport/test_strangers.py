@@ -195,8 +195,8 @@ async def test_close_notify_ends_a_connection(few_slots, stage):
             elif stage == "multiplexing":
                 await send_hello(tls, Hello(member.name, TWO, Traffic.CALLS))
             with suppress(ssl.SSLWantReadError):
-                tls.session.unwrap()
-            await tcp.send_all(tls.outgoing.read())
+                tls.session.tls.unwrap()
+            await tcp.send_all(tls.session.outgoing.read())
             with pytest.raises(trio.BrokenResourceError):
                 await flood(tcp)
         nursery.cancel_scope.cancel()
