@@ -28,6 +28,7 @@ from cli.target import (
 from cluster.admin.api.base import API_PREFIX, AdminError, AdminRequest
 from cluster.base.private_socket import connect_privately
 from cluster.state.directory import SOCKET
+lazy from cli import remote
 
 _SECONDS = 90.0
 _EXIT_STATUSES = {
@@ -126,8 +127,6 @@ def exchange(
     if state is not None:
         connection = connection or _UnixConnection(state)
     else:
-        from cli import remote  # noqa: PLC0415 - local commands need not wait for it
-
         endpoint = find_endpoint()
         headers = remote.credential_headers(endpoint, method, target, headers, body)
         connection = connection or remote.connect_to(endpoint, _SECONDS)

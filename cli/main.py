@@ -5,6 +5,7 @@ import functools
 import importlib
 import sys
 from collections.abc import Iterator, Mapping
+lazy from importlib.metadata import entry_points
 
 import click
 
@@ -125,8 +126,6 @@ class _Commands(Mapping[str, click.Command]):
 
     @functools.cached_property
     def _all(self) -> Mapping[str, tuple[str, str]]:
-        from importlib.metadata import entry_points  # noqa: PLC0415 - built-in commands need not wait for it
-
         added = {
             point.name: (point.module, point.attr) for point in entry_points(group=self._group)
         }

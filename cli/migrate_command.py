@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import Any, TextIO
 
 import click
 
@@ -24,11 +24,21 @@ from cluster.state.config import expand_directories
 from cluster.state.input_files import (
     read_secret_file,
 )
-
-if TYPE_CHECKING:
-    from cli.migrate.source import MigrationSource
-    from cli.minio.volume_reader.base import Volume
-    from s3.remote import RemoteS3
+lazy from cli.migrate import run
+lazy from cli.migrate.context import Migration
+lazy from cli.migrate.imported_target import refuse_merge
+lazy from cli.migrate.report import MigrationReport
+lazy from cli.migrate.run import open_server
+lazy from cli.migrate.server import ServerSource
+lazy from cli.migrate.source import MigrationSource
+lazy from cli.migrate.store.direction import plan_whole_copy
+lazy from cli.migrate.store.runs import Retention
+lazy from cli.minio.volume_reader.base import Volume
+lazy from cli.minio.volume_reader.identities import read_identities
+lazy from cli.minio.volume_reader.opening import open_volume
+lazy from cli.minio.volume_reader.source import VolumeSource
+lazy from s3.proxy import proxy_of_environment
+lazy from s3.remote import RemoteS3
 
 _READABLE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
@@ -193,17 +203,6 @@ def migrate_command(
     Run the command again to resume it, or to catch up with SOURCE. It ends with a report, and exits with status 1 if
     something was not carried over.
     """
-    # Other commands, and the help, need not wait for Trio.
-    from cli.migrate import run  # noqa: PLC0415
-    from cli.migrate.context import Migration  # noqa: PLC0415
-    from cli.migrate.imported_target import refuse_merge  # noqa: PLC0415
-    from cli.migrate.report import MigrationReport  # noqa: PLC0415
-    from cli.migrate.server import ServerSource  # noqa: PLC0415
-    from cli.migrate.store.direction import plan_whole_copy  # noqa: PLC0415
-    from cli.migrate.store.runs import Retention  # noqa: PLC0415
-    from cli.minio.volume_reader.identities import read_identities  # noqa: PLC0415
-    from cli.minio.volume_reader.source import VolumeSource  # noqa: PLC0415
-
     if is_whole_store:
         has_files = bool(iam_export) or _names_directories(source)
         _check_whole_store(source, target, buckets, deletes=options["deletes"], has_files=has_files)
@@ -275,8 +274,6 @@ def _names_directories(source: str) -> bool:
 
 def _open_volume(patterns: str) -> Volume:
     """Opens directories, which are separated by commas. Ends the command if they are not a usable volume."""
-    from cli.minio.volume_reader.opening import open_volume  # noqa: PLC0415
-
     try:
         return open_volume(expand_directories(tuple(patterns.split(","))))
     except ConfigError as error:
@@ -287,9 +284,6 @@ def _open_source(
     source: str, target_url: str, access_key: str, secret_file: Path | None, trust: Sequence[Path]
 ) -> RemoteS3:
     """Ends the command if the source is the target, or if its key is missing."""
-    from cli.migrate.run import open_server  # noqa: PLC0415
-    from s3.proxy import proxy_of_environment  # noqa: PLC0415
-
     url = parse_url(source)
     if url == target_url:
         fail("SOURCE and TARGET are the same server", exits.USAGE)

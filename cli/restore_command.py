@@ -13,6 +13,11 @@ from cli.commands.options import JSON, YES, parse_duration, parse_local_date
 from cli.exits import exit_on_error, fail
 from cli.migrate_command import PARALLEL, REPORT, TRUSTED_FILES, parse_url
 from cluster.state.input_files import read_text
+lazy from cli.migrate.run import open_server
+lazy from cli.migrate.store.additions import RestoredKeys
+lazy from cli.migrate.store.object_restore import RestoreOptions
+lazy from cli.migrate.store.restoring import run_restore
+lazy from cli.migrate.store.runs import NOW
 
 _JOB_FILE = Path("/etc/storectl/backup.env")
 # The job copies its source, which is the store, into its target, which is the backup.
@@ -87,13 +92,6 @@ def restore_command(
 
     The command shows the runs of the backup and its plan, and then asks. Repeat it if it was interrupted.
     """
-    # Other commands, and the help, need not wait for Trio.
-    from cli.migrate.run import open_server  # noqa: PLC0415
-    from cli.migrate.store.additions import RestoredKeys  # noqa: PLC0415
-    from cli.migrate.store.object_restore import RestoreOptions  # noqa: PLC0415
-    from cli.migrate.store.restoring import run_restore  # noqa: PLC0415
-    from cli.migrate.store.runs import NOW  # noqa: PLC0415
-
     _check_usage(
         bucket,
         prefix=prefix,

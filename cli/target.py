@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 import click
 from click.core import ParameterSource
@@ -23,10 +23,9 @@ from cli.local_nodes import list_running_nodes
 from cli.output.text import print_line
 from cluster.base.errors import ConfigError
 from cluster.base.presence import exists, is_visible
-
-if TYPE_CHECKING:
-    from cli.profiles import Endpoint
-
+lazy from cli import profiles
+lazy from cluster.state.directory import DEFAULT_STATE, HIDDEN_HOME, NODE_FILE, SOCKET
+lazy from cluster.state.relocation import refuse_moved
 
 _FLAGS = "storectl.remote"  # the key of the remote options in the context's `meta`
 _FOUND = "storectl.found"  # the key of a state directory that the user has not named
@@ -80,8 +79,6 @@ def choose_state(context: click.Context, _: click.Parameter, state: Path | None)
         for variable in (_VARIABLES["endpoint"], _VARIABLES["profile"]):
             if os.environ.get(variable):
                 raise click.UsageError(f"STORECTL_STATE and {variable} are both set: unset one")
-    from cluster.state.relocation import refuse_moved  # noqa: PLC0415 - remote commands need not wait
-
     state = find_state_within(state)
     with exits.exit_on_error():
         refuse_moved(state)
@@ -146,8 +143,6 @@ def describe_running_nodes() -> str:
 
 def find_state_within(directory: Path) -> Path:
     """Returns the state directory in the DIR of `node start DIR`, or else the directory itself."""
-    from cluster.state.directory import DEFAULT_STATE, HIDDEN_HOME, NODE_FILE, SOCKET  # noqa: PLC0415 - remote commands need not wait
-
     if any(is_visible(directory / name) for name in (NODE_FILE, SOCKET)):
         return directory
     for inner in (directory / DEFAULT_STATE, directory / HIDDEN_HOME / DEFAULT_STATE):
@@ -168,10 +163,8 @@ def is_remote() -> bool:
     return click.get_current_context().params.get("state") is None
 
 
-def find_endpoint() -> Endpoint:
+def find_endpoint() -> profiles.Endpoint:
     """Returns the remote node of the running command. Ends the command if none is named, or it cannot be used."""
-    from cli import profiles  # noqa: PLC0415 - local commands need not wait for it
-
     context = click.get_current_context()
     flags = context.meta.get(_FLAGS, {})
     given = {name: os.environ.get(variable, "") for name, variable in _VARIABLES.items()}
@@ -198,10 +191,8 @@ def find_endpoint() -> Endpoint:
 
 def complete_profile(_context: click.Context, _: click.Parameter, typed: str) -> list[str]:
     """Completes the name of a profile in a shell."""
-    from cli.profiles import read_profiles  # noqa: PLC0415 - local commands need not wait for it
-
     try:
-        return [name for name in read_profiles() if name.startswith(typed)]
+        return [name for name in profiles.read_profiles() if name.startswith(typed)]
     except ConfigError:
         return []
 
@@ -214,8 +205,6 @@ def _remember(context: click.Context, option: click.Parameter, value: str | None
 
 
 def _has_default_profile() -> bool:
-    from cli import profiles  # noqa: PLC0415 - commands with --state need not wait for it
-
     # A service user may have no home directory, or that of sudo's caller, so the file may be out of reach.
     with exits.exit_on_error(), suppress(PermissionError):
         return (

@@ -22,6 +22,10 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.api.faults import DriveFaultKind
 from cluster.admin.api.status import GetClusterStatus
 from cluster.base.presence import exists
+lazy from cli.chaos import report
+lazy from cli.chaos.run import ChaosRun
+lazy from cli.chaos.scenarios import SCENARIOS
+lazy from cli.demo.local_cluster import StartError
 
 _OWN_STORE = click.option(
     "--i-may-lose-data",
@@ -72,11 +76,6 @@ def chaos(
     if context.invoked_subcommand is not None:
         return
     require_linux()
-    from cli.chaos import report  # noqa: PLC0415 - slow to load
-    from cli.chaos.run import ChaosRun  # noqa: PLC0415
-    from cli.chaos.scenarios import SCENARIOS  # noqa: PLC0415
-    from cli.demo.local_cluster import StartError  # noqa: PLC0415
-
     if unknown := [name for name in only if name not in SCENARIOS]:
         fail(f"unknown fault {unknown[0]!r}: choose from {', '.join(SCENARIOS)}", exits.USAGE)
     seed = seed if seed is not None else random.SystemRandom().randrange(1_000_000)

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from msgspec.structs import asdict
@@ -29,9 +29,21 @@ from cluster.state.durable_files import write_private
 from cluster.state.input_files import not_text_error, read_bytes, read_secret_file, visible_secret
 from cluster.state.locations import parse_location
 from cluster.state.secrets import describe_exposure
-
-if TYPE_CHECKING:
-    from cluster.state.backup import Backup
+lazy from cli.serve.runtime import system_ms
+lazy from cluster.drive_lifecycle.start_plan import inspect_directories
+lazy from cluster.offline.level_check import check_recorded_store_level, check_store_level
+lazy from cluster.state.backup import (
+    KEY_DERIVATION_BYTES,
+    Backup,
+    check_passphrase,
+    collect_backup,
+    create_authority,
+    decrypt_backup,
+    describe_other_authority,
+    encrypt_backup,
+    note_backup,
+    restore_backup,
+)
 
 PASSPHRASE = click.option(
     "--passphrase-file",
@@ -62,9 +74,6 @@ def prepare_backup(
     file: Path, passphrase_file: Path | None, state: Path | None
 ) -> Callable[[], None]:
     """Checks the arguments of a backup, asks for its passphrase, and returns the function that writes it."""
-    from cli.serve.runtime import system_ms  # noqa: PLC0415 - slow to load
-    from cluster.state import backup as backups  # noqa: PLC0415 - slow to load
-
     directory = _state_directory(state)
 
     def collect() -> Backup:
@@ -72,7 +81,7 @@ def prepare_backup(
         if directory.has_key_server:
             silent = "a key server has the master key, so only a running node can be backed up"
             held = call_node(directory.path, ExportMasterKeys(), if_silent=silent)
-        return backups.collect_backup(directory, system_ms(), held)
+        return collect_backup(directory, system_ms(), held)
 
     with _exit_on_error():
         if exists(file):
@@ -83,14 +92,14 @@ def prepare_backup(
             )
         collect()  # so that a problem is reported before the prompt for the passphrase
         _require_memory()
-        passphrase = backups.check_passphrase(_read_new_passphrase(passphrase_file))
+        passphrase = check_passphrase(_read_new_passphrase(passphrase_file))
 
     def write() -> None:
         with _exit_on_error():
             contents = collect()
-            write_private(file, backups.encrypt_backup(contents, passphrase))
+            write_private(file, encrypt_backup(contents, passphrase))
         try:
-            backups.note_backup(contents, directory)
+            note_backup(contents, directory)
         except OSError as error:
             fail(
                 f"{file} is a complete backup, but that cannot be recorded in {directory.path} ({error.strerror}), so "
@@ -114,17 +123,14 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
     and waits for the master key, continues by itself. No existing file is replaced. Use the newest backup, because one
     from before a rotation lacks the current secrets.
     """
-    from cluster.offline.level_check import check_recorded_store_level  # noqa: PLC0415 - slow to load
-    from cluster.state import backup as backups  # noqa: PLC0415 - slow to load
-
     directory = _state_directory(state)
     with _exit_on_error():
         contents = read_backup(file, passphrase_file)
         check_recorded_store_level(directory)
-        written = backups.restore_backup(contents, directory)
+        written = restore_backup(contents, directory)
         if written:
-            backups.note_backup(contents, directory)
-        mismatch = backups.describe_other_authority(contents, directory)
+            note_backup(contents, directory)
+        mismatch = describe_other_authority(contents, directory)
     if mismatch and not written:
         fail(f"nothing was changed: {mismatch}", exits.CONFIG)
     if mismatch:
@@ -150,11 +156,6 @@ def new_authority(drive: str, state: Path | None) -> None:
     `restore` instead: that also keeps the master key, and with it the access keys and the encrypted objects.
     """
     require_linux()
-    from cli.serve.runtime import system_ms  # noqa: PLC0415 - slow to load
-    from cluster.drive_lifecycle.start_plan import inspect_directories  # noqa: PLC0415 - slow to load
-    from cluster.offline.level_check import check_store_level  # noqa: PLC0415 - slow to load
-    from cluster.state.backup import create_authority  # noqa: PLC0415 - slow to load
-
     directory = _state_directory(state)
     with _exit_on_error():
         (inspected,) = inspect_directories([parse_location(drive)])
@@ -218,8 +219,6 @@ def _print_replaced_keys(done: dict[str, Any]) -> None:
 
 def read_backup(file: Path, passphrase_file: Path | None) -> Backup:
     """Reads and decrypts a backup, and asks for the passphrase if necessary. Raises ConfigError."""
-    from cluster.state.backup import decrypt_backup  # noqa: PLC0415 - slow to load
-
     data = read_bytes(file)
     _require_memory()
     return decrypt_backup(data, *_read_passphrases(passphrase_file))
@@ -227,8 +226,6 @@ def read_backup(file: Path, passphrase_file: Path | None) -> Backup:
 
 def _require_memory() -> None:
     """Raises ConfigError if deriving the key of a backup could make the kernel end a node in the same container."""
-    from cluster.state.backup import KEY_DERIVATION_BYTES  # noqa: PLC0415 - slow to load
-
     missing = KEY_DERIVATION_BYTES + _MARGIN_BYTES - spare_memory_bytes()
     if missing > 0:
         raise ConfigError(

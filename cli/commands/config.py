@@ -20,6 +20,7 @@ from cluster.erasure.profile import parse_profile
 from cluster.state.config import describe_settings, expand_drives, load_config
 from cluster.state.locations import is_url, parse_location
 from cluster.state.unknown_variables import find_unknown_variables
+lazy from ext.loading import load_extensions
 
 
 @click.group("config")
@@ -93,8 +94,6 @@ def config_check(config_file: Path | None) -> None:
         if config.erasure:
             parse_profile(config.erasure)
         if config.enabled_extensions or config.extension_settings or config.disabled_extensions:
-            from ext.loading import load_extensions  # noqa: PLC0415 - it imports the whole server
-
             load_extensions(
                 config.enabled_extensions, config.extension_settings, config.disabled_extensions
             )

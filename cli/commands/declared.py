@@ -1,8 +1,4 @@
-"""The commands `storectl apply` and `storectl export`.
-
-They import cli.declared only when they run, because it loads the server's parsers, for which the help need not wait.
-"""
-# ruff: noqa: PLC0415
+"""The commands `storectl apply` and `storectl export`."""
 
 import os
 import sys
@@ -10,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import groupby
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -23,9 +18,12 @@ from cli.output.text import escaped, plural, print_line
 from cli.s3_client import S3Refusal
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
-
-if TYPE_CHECKING:
-    from cli.declared.steps import DeclarationPlan, PlanStep
+lazy from cli.declared.files import read_declaration
+lazy from cli.declared.model import Declaration
+lazy from cli.declared.planning import export_declaration, fill_plan
+lazy from cli.declared.recording import must_record, record_applied
+lazy from cli.declared.steps import DeclarationPlan, PlanStep
+lazy from cli.declared.yaml_text import format_yaml
 
 _COLOURS = {"+": "green", "-": "red", "!": "yellow"}
 _EXPORT_HEADER = """\
@@ -59,11 +57,6 @@ def apply_command(
     It shows the differences, and then makes the changes. What FILE does not mention stays as it is, and a second run
     changes nothing. `storectl export` writes such a file.
     """
-    from cli.declared.files import read_declaration
-    from cli.declared.model import Declaration
-    from cli.declared.planning import fill_plan
-    from cli.declared.steps import DeclarationPlan
-
     with exit_on_refusal(state):
         declaration = read_declaration(file)
         if declaration == Declaration():
@@ -93,9 +86,6 @@ def export_command(state: Path | None) -> None:
     This is not a full backup of the configuration. It includes remotes, tiers and notification targets, but omits ACLs,
     admin tokens, the material of encryption keys, and the settings of nodes.
     """
-    from cli.declared.planning import export_declaration
-    from cli.declared.yaml_text import format_yaml
-
     with exit_on_refusal(state):
         declaration = export_declaration(state)
     sys.stdout.write(_EXPORT_HEADER + format_yaml(declaration))
@@ -103,8 +93,6 @@ def export_command(state: Path | None) -> None:
 
 def _carry_out(plan: DeclarationPlan) -> None:
     """Takes the steps, and records those that have succeeded in the ledger of `apply.file`, if the store has one."""
-    from cli.declared.recording import must_record, record_applied
-
     state = plan.state
     steps = plan.steps
     with exit_on_refusal(state):

@@ -4,7 +4,6 @@ import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -25,10 +24,9 @@ from cluster.layout.outbound import OUTBOUND_WORK, Outbound
 from cluster.state.config import expand_directories, expand_drives
 from cluster.state.directory import StateDirectory
 from cluster.state.locations import DriveUrl, only_directories
-
-if TYPE_CHECKING:
-    from cluster.offline.fork import CopiedNode
-    from cluster.state.fork_identity import ForkIdentity
+lazy from cli.serve.runtime import system_ms
+lazy from cluster.offline.fork import CopiedNode, open_copied_node
+lazy from cluster.state.fork_identity import ForkIdentity, make_fork_identity, read_fork_identity
 
 _ID_DIGITS = 8  # of a cluster's id, which confirm a fork
 _PATH = click.Path(path_type=Path)
@@ -91,8 +89,6 @@ def fork(
     Run the command once for each node, before the copy is first started. NEVER run it on the drives of the original,
     because a fork cannot be undone. If the command is interrupted, run it again.
     """
-    from cluster.offline.fork import open_copied_node  # noqa: PLC0415 - slow to load
-
     refuse_remote("it changes the drives of a stopped node")
     require_linux()
     if identity and write_identity:
@@ -135,9 +131,6 @@ def _choose_identity(
     node: CopiedNode, given: Path | None, to_write: Path | None, confirmation: str
 ) -> ForkIdentity:
     """Returns the identity from a file, or that of an earlier run of this command, or a new one."""
-    from cli.serve.runtime import system_ms  # noqa: PLC0415 - slow to load
-    from cluster.state.fork_identity import make_fork_identity, read_fork_identity  # noqa: PLC0415 - slow to load
-
     begun = node.find_interrupted()
     own = node.find_own_identity()
     newest = node.newest

@@ -14,6 +14,9 @@ from cluster.base.errors import ConfigError
 from cluster.base.presence import exists
 from cluster.state.directory import CERTIFICATE_FILE, StateDirectory
 from cluster.state.relocation import advise_start, move_state
+lazy from cluster.access.key_custody import do_drives_keep_key
+lazy from cluster.offline.level_check import check_recorded_store_level
+lazy from cluster.state.backup import judge_last_backup
 
 
 @click.command("move-state")
@@ -28,8 +31,6 @@ def node_move_state(*, new: Path, state: Path | None) -> None:
     """
     refuse_remote("it moves the files of a stopped node")
     require_linux()
-    from cluster.offline.level_check import check_recorded_store_level  # noqa: PLC0415 - slow to load
-
     if state is None:
         fail("name the node's state directory with --state DIR or STORECTL_STATE", exits.USAGE)
     old = find_state_within(state).resolve()
@@ -50,9 +51,6 @@ def node_move_state(*, new: Path, state: Path | None) -> None:
 
 def _require_key_backup(old: StateDirectory, new: Path) -> None:
     """Raises ConfigError if a move would take the only copy of the master key away from the only drive."""
-    from cluster.access.key_custody import do_drives_keep_key  # noqa: PLC0415 - slow to load
-    from cluster.state.backup import judge_last_backup  # noqa: PLC0415 - slow to load
-
     record = old.read_record()
     has_peer_port = exists(old.path / CERTIFICATE_FILE)
     if record is None or has_peer_port or old.has_key_server:

@@ -1,8 +1,5 @@
 """Options and prompts that several commands share."""
 
-# Few commands name a drive.
-__lazy_modules__ = ["cluster.state.locations"]
-
 import re
 from collections.abc import Callable, Mapping
 from datetime import datetime
@@ -26,8 +23,8 @@ from cli.target import (
 from cluster.base.errors import ConfigError
 from cluster.base.presence import is_dir, is_visible
 from cluster.state import input_files
-from cluster.state.locations import is_url, parse_location
 from cluster.state.pem_files import read_pem, select_authorities
+lazy from cluster.state.locations import is_url, parse_location
 
 _state_option = partial(
     click.option,

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 from msgspec.structs import asdict
+lazy import trio
 
 from cli import exits
 from cli.client import call_node
@@ -20,6 +21,8 @@ from cluster.base.presence import exists
 from cluster.state.directory import NODE_FILE, StateDirectory
 from cluster.state.locations import is_url, parse_location
 from cluster.state.ownership import require_own_directory
+lazy from cluster.drive_lifecycle.readmission import readmit_stopped
+lazy from cluster.offline.level_check import check_recorded_store_level
 
 _SHORTEST_ID = 4  # hexadecimal digits by which a drive may be named
 _NOT_ANSWERING = (
@@ -102,11 +105,6 @@ def _select(state: Path, names: Sequence[str]) -> list[str]:
 
 def _verify_stopped(state: Path, drives: Sequence[str]) -> list[ReadmittedDrive]:
     require_linux()
-    import trio  # noqa: PLC0415 - other commands do not wait for the imports of a node
-
-    from cluster.drive_lifecycle.readmission import readmit_stopped  # noqa: PLC0415
-    from cluster.offline.level_check import check_recorded_store_level  # noqa: PLC0415
-
     require_own_directory(state)
     check_recorded_store_level(StateDirectory(state))
     os.umask(0o077)

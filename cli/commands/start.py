@@ -14,6 +14,12 @@ from cli.commands.options import CONFIG_FILE, LOCAL_STATE
 from cli.exits import exit_on_error, fail, require_linux
 from cli.output.text import print_line
 from cli.target import refuse_remote
+lazy from cli.serve.directories import launch_in
+lazy from cli.serve.launch import PLAIN_LAUNCH
+lazy from cli.serve.start import start_node
+lazy from cli.serve.temporary_node import run_temporary_node
+lazy from ext.minio.launch.variables import unused_without_server
+lazy from storectl.testing import StoreError, running_store
 
 
 @click.command("start")
@@ -149,12 +155,6 @@ def node_start(
             fail("--memory can only be combined with --listen", exits.USAGE)
         _run_in_memory(listen or "127.0.0.1:0")
         return
-    # The other commands need not wait until a whole node is loaded.
-    from cli.serve.directories import launch_in  # noqa: PLC0415
-    from cli.serve.launch import PLAIN_LAUNCH  # noqa: PLC0415
-    from cli.serve.start import start_node  # noqa: PLC0415
-    from ext.minio.launch.variables import unused_without_server  # noqa: PLC0415
-
     launch = PLAIN_LAUNCH
     if directories:
         with exit_on_error():
@@ -177,15 +177,11 @@ def node_start(
 def node_temporary(directory: Path, listen: str) -> None:
     """Run the node of `storectl.testing` until standard input is closed, and then remove DIRECTORY."""
     require_linux()
-    from cli.serve.temporary_node import run_temporary_node  # noqa: PLC0415 - slow to load
-
     run_temporary_node(directory, listen)
 
 
 def _run_in_memory(listen: str) -> None:
     """Runs a temporary store for tests until it is stopped, and then deletes it."""
-    from storectl.testing import StoreError, running_store  # noqa: PLC0415 - other nodes need neither
-
     try:
         with running_store(listen=listen) as store:
             for name, value in store.environment.items():

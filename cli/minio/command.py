@@ -11,6 +11,7 @@ from cli.target import refuse_remote
 from cluster.base.version import __version__
 from ext.minio.launch.addresses import open_port_early
 from ext.minio.launch.command_line import UsageError, parse_command_line
+lazy from cli.minio.start import start_as_minio
 
 _UNPARSED = {"ignore_unknown_options": True}
 
@@ -44,7 +45,4 @@ def _run(arguments: tuple[str, ...]) -> None:
         exits.fail(str(error), exits.USAGE)
     reserve_standard_streams()
     s3_sockets = open_port_early(line, os.environ)
-    # Neither the port nor the help of the program, which imports every command, waits until a whole node is loaded.
-    from cli.minio.start import start_as_minio  # noqa: PLC0415
-
     start_as_minio(line, s3_sockets)

@@ -29,6 +29,7 @@ from ext.minio.launch.status import warnings_extension
 from ext.minio.launch.translation import MinioServer, translate_server
 from ext.minio.launch.volumes import refuse_within_buckets
 from ext.notifications.holds import DeliveryHold
+lazy from cli.minio.volume_import.service import MinioVolumeImport
 
 _IMPORTED_RESERVE_MIB = 8
 
@@ -100,8 +101,6 @@ def _without_ldap_sign_in(config: Config) -> Config:
 
 def _add_import(launch: Launch, server: MinioServer, volumes: Sequence[Path]) -> Launch:
     """Returns a launch that imports MinIO's volumes, after it has declared what their identities and buckets need."""
-    from cli.minio.volume_import.service import MinioVolumeImport  # noqa: PLC0415 - other nodes need not load it
-
     root_user = server.environment.get("STORECTL_ROOT_ACCESS_KEY", "minioadmin")
     needed = (
         provision

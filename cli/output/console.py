@@ -4,7 +4,6 @@ On a terminal, rich fits the output to the window and colours it. In a pipe, not
 and rich is not even imported, which saves scripts a tenth of a second for each command. Text is always escaped, and
 reaches rich only as `Text`, so that no name can be read as markup or as a control sequence.
 """
-# ruff: noqa: PLC0415
 
 import json
 import sys
@@ -13,6 +12,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 import msgspec
+lazy from rich.console import Console
+lazy from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
+lazy from rich.table import Column, Table
+lazy from rich.text import Text
 
 from cli.output.text import escaped, format_duration
 
@@ -69,9 +72,6 @@ def paragraph(text: str, *, label: str = "", colour: str = "") -> None:
     if not sys.stdout.isatty():
         print(label + escaped(text))
         return
-    from rich.console import Console
-    from rich.text import Text
-
     Console().print(Text.assemble((label, colour), escaped(text)))
 
 
@@ -93,10 +93,6 @@ def table(names: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
         for row in (names, *cells):
             print("  ".join(map(str.ljust, row, widths, strict=False)).rstrip())
         return
-    from rich.console import Console
-    from rich.table import Column, Table
-    from rich.text import Text
-
     columns = [Column(Text(escaped(name)), no_wrap=True, overflow="fold") for name in names[:-1]]
     grid = Table(
         *columns,
@@ -127,8 +123,6 @@ def follow_progress(
 
     A terminal shows a progress bar and the estimated remaining time. A pipe gets a line every 30 seconds.
     """
-    from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
-
     is_live = not quiet and sys.stdout.isatty()
     columns = TextColumn("{task.description}", markup=False), BarColumn(), TimeRemainingColumn()
     progress = Progress(*columns, transient=True, disable=not is_live, speed_estimate_period=300)

@@ -5,7 +5,7 @@ import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import attrs
 import click
@@ -23,9 +23,8 @@ from cluster.base.presence import is_visible
 from cluster.state.config import expand_directories, expand_drives
 from cluster.state.directory import DEFAULT_DRIVE, HIDDEN_HOME, StateDirectory
 from cluster.state.locations import DriveUrl, only_directories
-
-if TYPE_CHECKING:
-    from cli.salvage.run import Summary
+lazy from cli.salvage.run import Selection, Summary, salvage
+lazy from cli.serve.runtime import raise_open_file_limit
 
 
 @click.command("salvage")
@@ -87,9 +86,6 @@ def salvage_command(
     The exit status is 0 if every object was written. It is 1 if some were not, or if too few drives are left to know
     all objects.
     """
-    from cli.salvage.run import Selection, salvage  # noqa: PLC0415 - slow to load
-    from cli.serve.runtime import raise_open_file_limit  # noqa: PLC0415 - slow to load
-
     if snapshot is not None and len(buckets) != 1:
         raise click.UsageError("--snapshot needs exactly one --bucket")
     refuse_remote("it reads the drives of a stopped store")

@@ -12,7 +12,6 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import attrs
 import trio
@@ -74,10 +73,9 @@ from s3.http.certificate import Certificate
 from s3.http.server import HttpServer, ServerSettings
 from s3.operations import all_actions
 from s3.protocol.messages import Handler
-
-if TYPE_CHECKING:
-    from cli.serve.declaration import DeclarationApplier
-    from ext.admin_api.site import AdminListener
+lazy from cli.serve.declaration import DeclarationApplier
+lazy from cli.serve.declared_file import DeclaredFile
+lazy from ext.admin_api.site import AdminListener
 
 _GREETING_SECONDS = 2.0  # the greeting waits this long for the status of the drives
 _STDOUT = 1
@@ -409,9 +407,6 @@ class _Running:
         file = self._config.apply_file
         if not planners and not file:
             return
-        from cli.serve.declaration import DeclarationApplier  # noqa: PLC0415 - other nodes need not load it
-        from cli.serve.declared_file import DeclaredFile  # noqa: PLC0415
-
         conclusions = {}
         if file:
             declared = DeclaredFile(Path(file), node.core)
@@ -439,8 +434,6 @@ class _Running:
         address = self._config.admin_address
         if address is None:
             return None
-        from ext.admin_api.site import AdminListener  # noqa: PLC0415 - other nodes need not load it
-
         or_any = self._config.admin_listen.endswith(OR_ANY_PORT)
         listeners = await _open_port(address, "admin.listen", or_any=or_any)
         self._admin_listener = AdminListener(

@@ -85,6 +85,7 @@ from ext.minio.environment import MinioVariablesIgnored, root_key_variables, tra
 from ext.minio.launch.restrictions import refuse_restrictions
 from s3.http.certificate_files import find_domain_files
 from s3.protocol.messages import RequestHead, Response
+lazy from ext.kubernetes.extension import setup_kubernetes
 
 # Bytes that are not UTF-8, as "surrogateescape" keeps them.
 _UNDECODED = re.compile("[\udc80-\udcff]")
@@ -189,8 +190,6 @@ def _load_extensions(
     )
     extensions = {**configured, **launch.extensions}
     if config.stateful_set or config.fixed_zone is None:
-        from ext.kubernetes.extension import setup_kubernetes  # noqa: PLC0415 - other nodes need not load it
-
         extensions["kubernetes"], options = setup_kubernetes(config, options)
     return extensions, options
 

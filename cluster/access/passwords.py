@@ -8,10 +8,11 @@ import unicodedata
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
 import trio
 from msgspec.structs import replace
+lazy import argon2
+lazy from argon2.exceptions import VerificationError
 
 from cluster.access.editor import RecordEditor
 from cluster.access.records import User, is_name, user_name
@@ -20,9 +21,6 @@ from cluster.base.capacity import require_memory_for_argon2
 from cluster.base.errors import ConfigError, OverloadedError, SealedError
 from cluster.base.ids import LDAP_USER
 from cluster.state.secrets import KeyPair
-
-if TYPE_CHECKING:
-    import argon2
 
 MIN_PASSWORD_LENGTH = 8
 MAX_PASSWORD_LENGTH = 256
@@ -107,8 +105,6 @@ class Passwords:
 
 def _hasher() -> argon2.PasswordHasher:
     """Returns a hasher with the parameters of OWASP's Password Storage Cheat Sheet: 19 MiB, two passes."""
-    import argon2  # noqa: PLC0415 - most processes never need it
-
     return argon2.PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
 
 
@@ -118,8 +114,6 @@ def _hash(password: str, salt: bytes) -> str:
 
 def _matches(hashed: str, password: str) -> bool:
     """Returns whether a password has this Argon2 hash. `hashed` is empty if the user has no password."""
-    from argon2.exceptions import VerificationError  # noqa: PLC0415
-
     if not hashed:
         # The same work is done for an unknown user, so that the time of the answer reveals nothing.
         _hash(password, bytes(16))

@@ -1,14 +1,11 @@
 """Anonymous files in memory (memfd_create(2))."""
 
-# Commands import this module, but create no file.
-__lazy_modules__ = ["tempfile"]
-
 import ctypes
 import os
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+lazy import tempfile
 
 _MFD_CLOEXEC = 1
 SHARED_MEMORY = "/dev/shm"  # noqa: S108 - mkstemp creates files there safely

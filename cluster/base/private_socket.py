@@ -7,29 +7,23 @@ names that directory.
 All functions that take a path block, and raise OSError.
 """
 
-# Commands import this module, but only connect.
-__lazy_modules__ = ["shutil", "tempfile"]
-
 import errno
 import math
 import os
-import shutil
 import socket
 import stat
 import struct
-import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import shutil
+lazy import tempfile
 
 import msgspec
+lazy import trio
 
 from cluster.base.errors import ConfigError
 from cluster.base.presence import is_file
-
-if TYPE_CHECKING:  # commands need not wait for it
-    import trio
 
 _CREDENTIALS = struct.Struct("iII")  # struct ucred: the process, the user and the group
 _BACKLOG = 128

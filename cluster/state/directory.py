@@ -4,43 +4,30 @@ Each drive stores its own identity. But if all drives are missing, only the stat
 All functions block.
 """
 
-# Most commands import this module, but never use these.
-__lazy_modules__ = [
-    "hmac",
-    "shutil",
-    "cluster.state.locations",
-    "cluster.state.mirror",
-    "cluster.state.secrets",
-]
-
 import fcntl
-import hmac
 import json
 import os
-import shutil
 import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import hmac
+lazy import shutil
 
 import msgspec
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.presence import exists, list_matching
-from cluster.state.locations import parse_location
-from cluster.state.mirror import (
+lazy from cluster.state.locations import DriveLocation, parse_location
+lazy from cluster.state.mirror import (
     MIRROR,
     read_mirrored,
     remove_mirrored,
     rename_mirrored,
     write_mirrored,
 )
-from cluster.state.secrets import KeyPair, identify_key, read_private
-
-if TYPE_CHECKING:  # msgspec would load it for the annotation
-    from cluster.state.locations import DriveLocation
+lazy from cluster.state.secrets import KeyPair, identify_key, read_private
 
 DEFAULT_STATE = "storectl-state"  # the name of a state directory that the operator has not named
 DEFAULT_DRIVE = "storectl-drive"  # the name of the drive in a directory of `node start DIR`
@@ -109,12 +96,16 @@ class DirectoryPlace(msgspec.Struct, frozen=True):
     inode: int
 
 
+# With an alias, the definition of the class does not load the lazy import.
+type _Locations = Mapping[DriveId, DriveLocation]
+
+
 class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The node and the cluster to which a state directory belongs."""
 
     cluster: ClusterId
     node: NodeId
-    drives: Mapping[DriveId, DriveLocation]  # the path of each drive at the last start
+    drives: _Locations  # the path of each drive at the last start
     bootstrapped: bool  # whether --bootstrap formed the cluster
     added: tuple[Path, ...] = ()  # drives that commands have added to those of --drives
     directory: DirectoryPlace | None = None  # where the state directory itself was

@@ -5,14 +5,11 @@ an interruption. The new directory is marked as incomplete first, and loses that
 moved, for good, once all copies are durable, and only then loses its files.
 """
 
-# Every local command calls `refuse_moved`, which needs none of these.
-__lazy_modules__ = ["shutil", "cluster.state.locations", "cluster.state.mirror"]
-
 import os
 import shlex
-import shutil
 from contextlib import suppress
 from pathlib import Path
+lazy import shutil
 
 from msgspec.structs import replace
 
@@ -25,8 +22,8 @@ from cluster.state.durable_files import (
     sync_directory,
     write_private,
 )
-from cluster.state.locations import only_directories
-from cluster.state.mirror import MIRROR, read_mirrored, scrub_mirrored
+lazy from cluster.state.locations import only_directories
+lazy from cluster.state.mirror import MIRROR, read_mirrored, scrub_mirrored
 
 MOVED_FILE = "moved-to"
 _INCOMPLETE_FILE = "moving-from"

@@ -8,8 +8,10 @@ from collections import deque
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 from urllib.parse import urlsplit
+
+lazy import httpx2
 
 from cluster.base.errors import ConfigError
 from cluster.base.line_writer import end_of_piece
@@ -20,9 +22,6 @@ from cluster.state.durable_files import is_disk_error
 from cluster.state.input_files import (
     read_secret_file,
 )
-
-if TYPE_CHECKING:
-    import httpx2
 
 _WEBHOOK_SECONDS = 10.0
 _REFUSED_FOR_GOOD = frozenset({400, 413, 422})  # the same batch would be refused again
@@ -154,8 +153,6 @@ class AuditWebhook:
 
     def write(self, lines: bytes) -> None:
         """See AuditTarget. No error contains the URL's path or query, which may hold a secret."""
-        import httpx2  # noqa: PLC0415 - nodes without a webhook need not load it
-
         host = urlsplit(self._url).netloc
         headers = {"content-type": "application/x-ndjson"}
         if self._token_file:

@@ -1,13 +1,13 @@
 """Adds the console to the admin listener. A node without a listener imports nothing more than this module."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+
+lazy from starlette.routing import BaseRoute
 
 from ext.api import Extension
 from ext.site import AdminSite
-
-if TYPE_CHECKING:
-    from starlette.routing import BaseRoute
+lazy from ext.console.files import console_routes
+lazy from ext.console.manual import manual_route
 
 
 def setup_console() -> Extension:
@@ -16,7 +16,4 @@ def setup_console() -> Extension:
 
 
 def _routes(_: AdminSite) -> Sequence[BaseRoute]:
-    from ext.console.files import console_routes  # noqa: PLC0415 - it imports Starlette
-    from ext.console.manual import manual_route  # noqa: PLC0415 - likewise
-
     return [*console_routes(), manual_route()]

@@ -13,6 +13,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import BaseRoute, Route
+lazy from markdown_it import MarkdownIt
 
 from ext.console.files import ServedFile
 
@@ -65,8 +66,6 @@ def _load(name: str) -> ServedFile:
 
 def render_page(markdown: str, *, depth: int) -> str:
     """Returns the HTML of a page that is `depth` directories below docs/. Its anchors are those that GitHub makes."""
-    from markdown_it import MarkdownIt  # noqa: PLC0415 - most nodes never need it
-
     parser = MarkdownIt("commonmark", {"html": False}).enable("table")
     tokens = parser.parse(re.sub(r"^<!--.*-->$", "", markdown, flags=re.MULTILINE))
     headings = []

@@ -22,6 +22,7 @@ from ext.metrics.processes import NodeTotals, Readings, ReadMeters
 from ext.metrics.requests import REQUEST_COUNTED
 from ext.metrics.status import Sample, sample_status
 from ext.metrics.usage import count_buckets, sample_savings, sample_usage
+lazy from ext.metrics.text_format import render_text
 
 _SOURCE_SECONDS = 5.0  # half of Prometheus' default timeout for a scrape
 _START_TIME = GaugeMeter(
@@ -115,8 +116,6 @@ class MetricsCollector:
         node_name = self.node_name
 
         def render() -> str:
-            from ext.metrics.text_format import render_text  # noqa: PLC0415 - slow to load
-
             return render_text(readings, node_name)
 
         return await self._node.core.runtime.offload(render)

@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+
+lazy from starlette.routing import BaseRoute
 
 from cluster.admin.api.traffic import GetGrowth, GetMetrics, GetRequestCounts, GetTraffic
 from cluster.admin.service import AdminOperation
@@ -17,9 +18,7 @@ from ext.metrics.requests import count_request
 from ext.metrics.traffic import get_request_counts, get_traffic
 from ext.site import AdminSite
 from s3.answered import Answered
-
-if TYPE_CHECKING:
-    from starlette.routing import BaseRoute
+lazy from ext.metrics.endpoint import metrics_route
 
 
 def setup_metrics() -> Extension:
@@ -39,8 +38,6 @@ def setup_metrics() -> Extension:
 
 
 def _make_routes(site: AdminSite) -> Sequence[BaseRoute]:
-    from ext.metrics.endpoint import metrics_route  # noqa: PLC0415 - slow to load
-
     return [metrics_route(site)]
 
 

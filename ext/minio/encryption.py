@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
+lazy from argon2.low_level import Type, hash_secret_raw
 
 SALT_BYTES = 32
 NONCE_BYTES = 8
@@ -46,8 +47,6 @@ def decrypt_message(secret: str, message: bytes) -> bytes:
 
 
 def _derive_cipher(algorithms: int, secret: str, salt: bytes) -> _Cipher:
-    from argon2.low_level import Type, hash_secret_raw  # noqa: PLC0415 - most processes never need it
-
     if algorithms == _PBKDF2_AES:
         return AESGCM(hashlib.pbkdf2_hmac("sha256", secret.encode(), salt, 8192, 32))
     key = hash_secret_raw(

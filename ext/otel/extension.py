@@ -8,6 +8,8 @@ from cluster.base.errors import ConfigError
 from cluster.base.extras import advise_extra
 from ext.api import Extension
 from s3.answered import Answered
+lazy from ext.otel.metrics import MetricsExport
+lazy from ext.otel.traces import RequestSpans
 
 
 class OtelSettings(msgspec.Struct, frozen=True):
@@ -31,12 +33,14 @@ class OtelSettings(msgspec.Struct, frozen=True):
 def setup_otel(settings: OtelSettings) -> Extension:
     """Returns the extension. Raises ConfigError if its libraries are not installed."""
     try:
-        from ext.otel.metrics import MetricsExport  # noqa: PLC0415 - optional
-        from ext.otel.traces import RequestSpans  # noqa: PLC0415 - optional
+        return _assemble(settings)
     except ModuleNotFoundError as error:
         raise ConfigError(
             f"the extension 'otel' needs {error.name}: {advise_extra('otel')}"
         ) from error
+
+
+def _assemble(settings: OtelSettings) -> Extension:
     spans = RequestSpans(settings.url_for("traces"), settings.sample_ratio)
     if not settings.metrics_seconds:
         return Extension(consumers={Answered: spans.add})

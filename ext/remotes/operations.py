@@ -3,7 +3,6 @@
 import hmac
 import re
 from contextlib import aclosing
-from typing import TYPE_CHECKING
 
 import trio
 from msgspec.structs import replace
@@ -17,9 +16,7 @@ from cluster.base.timeouts import fail_after_waiting
 from ext.api import Extension
 from ext.remotes.registry import REMOTES, make_client
 from s3.buckets.replication import REPLICATION
-
-if TYPE_CHECKING:
-    from s3.remote import RemoteS3
+lazy from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
 _CHECK_SECONDS = 10.0
 _URL = re.compile(r"https?://([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::([0-9]{1,5}))?")
@@ -119,8 +116,6 @@ def _check_settings(settings: api.RemoteSettings) -> None:
 
 async def _find_problem(client: RemoteS3) -> str | None:
     """Returns why a remote cannot be used now, or None. Its key need not be allowed to list the buckets."""
-    from s3.remote import RemoteError, RemoteRequest  # noqa: PLC0415 - see make_client
-
     try:
         async with fail_after_waiting(_CHECK_SECONDS):
             await client.document(RemoteRequest("GET"), "ListAllMyBucketsResult")

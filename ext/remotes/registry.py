@@ -2,7 +2,7 @@
 
 from fnmatch import fnmatchcase
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from cluster.access.registries import EntryKind, RegistryEntry
 from cluster.admin.api.remotes import RemoteSettings
@@ -12,9 +12,7 @@ from cluster.base.tls_client import trust_authorities
 from cluster.node.coordinator import Coordinator
 from cluster.objects.model import Bucket
 from s3.buckets.ownership import bucket_owner_id
-
-if TYPE_CHECKING:
-    from s3.remote import RemoteS3
+lazy from s3.remote import RemoteS3
 
 REMOTES = EntryKind("remote", RemoteSettings)
 
@@ -28,11 +26,15 @@ def may_replicate(settings: RemoteSettings, source: Bucket, destination: str) ->
     return is_allowed and bucket_owner_id(source) in {DEFAULT_ACCOUNT, *settings.accounts}
 
 
+# With an alias, the definition of the class does not load the lazy import.
+type _Client = RemoteS3
+
+
 class _Known(NamedTuple):
     """A client, and the entry from which it was made."""
 
     entry: RegistryEntry[RemoteSettings]
-    client: RemoteS3
+    client: _Client
 
 
 class RemoteClients:
@@ -70,8 +72,6 @@ class RemoteClients:
 
 async def make_client(settings: RemoteSettings, secret_key: str, runtime: Runtime) -> RemoteS3:
     """Returns a client that has not connected yet. Raises ConfigError if the certificates cannot be read."""
-    from s3.remote import RemoteS3  # noqa: PLC0415 - a node without remotes need not load it
-
     tls = await runtime.offload(partial(trust_authorities, settings.ca_certificates))
     return RemoteS3(
         settings.url,

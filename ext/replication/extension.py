@@ -1,10 +1,9 @@
 """The built-in extension `replication`. Its machinery is imported when a bucket first needs it."""
-# ruff: noqa: PLC0415
 
 import importlib
 from collections.abc import Collection, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import trio
 
@@ -24,9 +23,8 @@ from ext.replication.overflow import replication_queue_owners
 from ext.replication.queues import ReplicationScan, request_scan
 from ext.site import SiteOfProcess
 from s3.buckets.replication import QUEUE_PREFIX
-
-if TYPE_CHECKING:
-    from ext.replication.replicator import Replicator
+lazy from ext.replication.operations import HANDLERS
+lazy from ext.replication.replicator import Replicator
 
 _ADMIN_REQUESTS = (api.GetReplicationStatus, api.ResyncReplication, api.VerifyReplication)
 
@@ -76,8 +74,6 @@ class _Process:
 
     async def answer(self, context: AdminContext, request: AdminRequest[Any]) -> Any:
         replicator = await self._load()
-        from ext.replication.operations import HANDLERS
-
         return await HANDLERS[type(request)](replicator, context, request)
 
     async def _deliver(
@@ -93,8 +89,6 @@ class _Process:
         if self._running is None:
             raise UnavailableError("the replicator of this node is not running")
         if self._replicator is None:
-            from ext.replication.replicator import Replicator
-
             node, background = self._running
             self._replicator = Replicator(node, site.context, background, site.emit)
             collector_of(node).add_source("replication", self._replicator.read_gauges)

@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterable, AsyncIterator, Collection
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING
 
 import attrs
 import trio
@@ -17,9 +16,8 @@ from cluster.objects.tier_storage import CopyContent, TierUnavailableError
 from ext.remotes.registry import RemoteClients
 from ext.tier.expiring_rules import find_expiring_rules
 from ext.tier.registry import TIERS
-
-if TYPE_CHECKING:
-    from ext.tier.copies import RemoteCopy
+lazy from ext.tier.copies import RemoteCopy
+lazy from s3.remote import RemoteError, RemoteObject
 
 _DELETE_SECONDS = 60.0
 _TEST_SECONDS = 30.0
@@ -125,10 +123,6 @@ class RemoteTiers:
     async def _open(
         self, tier: str, copy_id: DataId, location: TierLocation | None = None
     ) -> AsyncIterator[RemoteCopy]:
-        # A node without tiers need not load the HTTP client.
-        from ext.tier.copies import RemoteCopy  # noqa: PLC0415
-        from s3.remote import RemoteError, RemoteObject  # noqa: PLC0415
-
         try:
             location = location or (await self._registry.find(tier)).settings.location
             client = await self._clients.find(location.remote)

@@ -28,6 +28,7 @@ INSTRUMENTED = [
     "aioquic.quic.packet", "cli.migrate.minio.identities", "ext.minio.translation", "zipfile",
     "cli.minio.volume_reader",
 ]  # fmt: skip
+backports.install()
 with atheris.instrument_imports(include=INSTRUMENTED):
     from tests.fuzz.targets import TARGETS
 
@@ -50,7 +51,6 @@ AWKWARD_VALUES = [
 def main(names, seconds, replay):
     """Fuzzes the named targets, or all, as many at a time as there are cores."""
     assert set(INSTRUMENTED) <= set(sys.modules), "a module in INSTRUMENTED has moved"
-    backports.install()
     if replay is not None:
         try_input(TARGETS[names[0]], replay.read(), always_measure=True)
         return

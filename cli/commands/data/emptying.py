@@ -7,6 +7,8 @@ from pathlib import Path
 from urllib.parse import unquote_plus
 from xml.sax.saxutils import escape
 
+lazy from rich.progress import Progress
+
 from cli import exits
 from cli.exits import fail
 from cli.s3_client import call_s3
@@ -14,8 +16,6 @@ from cli.s3_client import call_s3
 
 def empty_bucket(state: Path | None, bucket: str, expected: int) -> None:
     """Deletes about `expected` versions and delete markers. Ends the command at one that is locked or protected."""
-    from rich.progress import Progress  # noqa: PLC0415 - slow to load
-
     query = {"versions": "", "encoding-type": "url"}
     with Progress(transient=True, disable=not sys.stdout.isatty()) as progress:
         task = progress.add_task("deleting", total=expected)

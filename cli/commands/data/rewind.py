@@ -9,6 +9,7 @@ from pathlib import Path
 import attrs
 import click
 from msgspec.structs import replace
+lazy from rich.progress import Progress
 
 from cli import exits
 from cli.client import call_node
@@ -168,8 +169,6 @@ def _show_plan(
 
 
 def _run_rewind(state: Path | None, request: api.RewindBucket, total: int) -> _Tally:
-    from rich.progress import Progress  # noqa: PLC0415 - slow to load
-
     done = _Tally(shown=0)
     after: str | None = ""
     with Progress(transient=True, disable=not sys.stdout.isatty()) as progress:

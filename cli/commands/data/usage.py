@@ -9,6 +9,8 @@ from pathlib import Path
 
 import click
 from msgspec.structs import asdict, replace
+lazy from rich.console import Console
+lazy from rich.progress import Progress
 
 from cli import exits
 from cli.client import call_node, send_request
@@ -125,9 +127,6 @@ def _measure_quickly(state: Path | None, rows: list[BucketUsage]) -> list[Measur
 
 
 def _measure_fully(state: Path | None, row: BucketUsage, prefix: str, depth: int) -> MeasuredUsage:
-    from rich.console import Console  # noqa: PLC0415 - slow to load
-    from rich.progress import Progress  # noqa: PLC0415
-
     is_live = sys.stderr.isatty()
     with Progress(console=Console(stderr=True), transient=True, disable=not is_live) as progress:
         total = None if prefix else row.versions + row.delete_markers + row.uploads

@@ -10,6 +10,8 @@ from cli.commands.options import JSON, STATE
 from cli.output.console import paragraph, show, table
 from cli.s3_client import call_s3
 from cluster.admin.api.web import ListWebsites, WebsiteInfo
+lazy from ext.website import rules
+lazy from s3.protocol.xml import document
 
 _QUERY = {"website": ""}
 
@@ -39,9 +41,6 @@ def website_enable(
 
     This does not make any object public.
     """
-    from ext.website import rules  # noqa: PLC0415 - the other commands need not load it
-    from s3.protocol.xml import document  # noqa: PLC0415
-
     if redirect_to is None:
         answer = call_s3(state, "GET", bucket, query=_QUERY, accept="NoSuchWebsiteConfiguration")
         old = rules.parse_website(answer.body) if answer.status == 200 else rules.Website()

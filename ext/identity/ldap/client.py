@@ -7,7 +7,6 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from importlib.util import find_spec
-from typing import TYPE_CHECKING
 
 import attrs
 import trio
@@ -20,9 +19,7 @@ from cluster.base.timeouts import move_on_after_waiting
 from cluster.node.coordinator import Coordinator
 from ext.identity.ldap.errors import DirectoryDownError
 from ext.identity.ldap.searches import DirectorySearch
-
-if TYPE_CHECKING:
-    from ext.identity.ldap.connection import LdapConnection
+lazy from ext.identity.ldap.connection import LdapConnection, check_settings
 
 DIRECTORIES = EntryKind("directory", LdapSettings)
 ENTRY_NAME = "ldap"  # there is one directory
@@ -109,14 +106,10 @@ class LdapClient:
 
 
 def _connect(url: str, settings: LdapSettings) -> LdapConnection:
-    from ext.identity.ldap.connection import LdapConnection  # noqa: PLC0415
-
     return LdapConnection(url, settings)
 
 
 def _check_settings(settings: LdapSettings) -> None:
     if find_spec("ldap3") is None:
         raise ConfigError(f"the LDAP library is not installed: {advise_extra('ldap')} on all nodes")
-    from ext.identity.ldap.connection import check_settings  # noqa: PLC0415
-
     check_settings(settings)

@@ -2,9 +2,10 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 import msgspec
+lazy from starlette.responses import JSONResponse
+lazy from starlette.routing import BaseRoute, Route
 
 from cluster.admin.api.base import API_PREFIX
 from cluster.admin.api.ldap import AuthenticateLdapUser
@@ -15,9 +16,6 @@ from ext.identity.ldap.operations import LdapHandlers
 from ext.identity.ldap.sign_in import PasswordCheck
 from ext.identity.ldap.sync import Synchronizer
 from ext.site import AdminSite
-
-if TYPE_CHECKING:
-    from starlette.routing import BaseRoute
 
 
 class LdapNodeSettings(msgspec.Struct, frozen=True):
@@ -41,9 +39,6 @@ def setup_ldap(settings: LdapNodeSettings) -> Extension:
 
 
 def _routes(settings: LdapNodeSettings, site: AdminSite) -> Sequence[BaseRoute]:
-    from starlette.responses import JSONResponse  # noqa: PLC0415 - slow to load
-    from starlette.routing import Route  # noqa: PLC0415
-
     async def is_offered(_: object) -> JSONResponse:
         """Tells the sign-in page whether the store has a directory."""
         return JSONResponse(

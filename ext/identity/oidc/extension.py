@@ -2,15 +2,13 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 import msgspec
+lazy from starlette.routing import BaseRoute
 
 from ext.api import Extension
 from ext.site import AdminSite
-
-if TYPE_CHECKING:
-    from starlette.routing import BaseRoute
+lazy from ext.identity.oidc.sign_in import ProviderSignIn
 
 
 class OidcSettings(msgspec.Struct, frozen=True):
@@ -30,6 +28,4 @@ def setup(settings: OidcSettings) -> Extension:
 
 
 def _routes(settings: OidcSettings, site: AdminSite) -> Sequence[BaseRoute]:
-    from ext.identity.oidc.sign_in import ProviderSignIn  # noqa: PLC0415 - it imports Starlette
-
     return ProviderSignIn(site, settings.redirect_uris).routes()

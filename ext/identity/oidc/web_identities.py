@@ -5,7 +5,7 @@ The HTTP client and the JOSE library are imported in a worker thread when the fi
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from cluster.access.records import BUILT_IN_POLICIES, Provider, policy_name
 from cluster.access.session_tokens import WebOrigin
@@ -18,9 +18,8 @@ from ext.identity.oidc.claims import (
     require_granting_claims,
 )
 from ext.identity.oidc.errors import IdTokenError, NoPolicyError
-
-if TYPE_CHECKING:
-    from ext.identity.oidc.client import ProviderClient
+lazy from ext.identity.oidc.client import ProviderClient
+lazy from ext.identity.oidc.id_tokens import read_unverified
 
 
 class WebIdentities:
@@ -68,8 +67,6 @@ class WebIdentities:
         return client
 
     def _make_client(self, provider: Provider) -> ProviderClient:
-        from ext.identity.oidc.client import ProviderClient  # noqa: PLC0415
-
         return ProviderClient(provider, self._core.runtime, self._core.access_clock.now)
 
     async def origin_of(self, provider: Provider, claims: Mapping[str, Any]) -> WebOrigin:
@@ -102,8 +99,6 @@ async def find_web_origin(
 
 
 def _read_unverified(token: str) -> tuple[str, Sequence[str]]:
-    from ext.identity.oidc.id_tokens import read_unverified  # noqa: PLC0415
-
     return read_unverified(token)
 
 

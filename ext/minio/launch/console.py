@@ -2,16 +2,16 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+
+lazy from starlette.requests import Request
+lazy from starlette.responses import HTMLResponse, RedirectResponse
+lazy from starlette.routing import BaseRoute, Route
 
 from cluster.admin.api.base import API_PREFIX
 from ext.api import Extension
 from ext.console.redirect import find_browsed_host, redirect_to
 from ext.site import AdminSite
 from s3.protocol.messages import RequestHead, Response
-
-if TYPE_CHECKING:
-    from starlette.routing import BaseRoute
 
 CALLBACK_PATH = (
     "/oauth_callback"  # the redirect URI that is registered at a provider for MinIO's console
@@ -39,10 +39,6 @@ def _redirect_browser(url: str, port: int, head: RequestHead) -> Response | None
 
 
 def _console_routes(provider: str, _: AdminSite) -> Sequence[BaseRoute]:
-    from starlette.requests import Request  # noqa: PLC0415 - see Extension.routes
-    from starlette.responses import HTMLResponse, RedirectResponse  # noqa: PLC0415
-    from starlette.routing import Route  # noqa: PLC0415
-
     async def forward(request: Request) -> RedirectResponse:
         return RedirectResponse(f".{API_PREFIX}/oidc/{provider}/callback?{request.url.query}", 303)
 

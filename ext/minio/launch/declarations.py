@@ -10,6 +10,7 @@ from typing import Any
 from urllib.parse import unquote
 
 import attrs
+lazy import httpx2
 
 from cluster.base.errors import ConfigError
 from cluster.base.tls_client import describe_failure, trust_authorities
@@ -146,8 +147,6 @@ def _provide_provider(variables: Variables, suffix: str) -> Provision:
 
 def _fetch_issuer(url: str) -> str:
     """Asks the provider, because the URL of its discovery document does not tell whether the issuer ends in a slash."""
-    import httpx2  # noqa: PLC0415 - a node without a provider need not load it
-
     try:
         answer = httpx2.get(url, timeout=_DISCOVERY_SECONDS, verify=trust_authorities())
         return str(answer.raise_for_status().json()["issuer"])

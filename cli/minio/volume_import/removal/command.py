@@ -8,6 +8,8 @@ import click
 from cli.commands.options import LOCAL_STATE, YES
 from cli.exits import exit_on_error
 from cli.target import find_state_within, refuse_remote
+lazy from cli.minio.volume_import.removal.dialogue import remove_minio_files
+lazy from cluster.state.config import expand_range
 
 
 @click.command("remove-minio-files")
@@ -41,9 +43,6 @@ def node_remove_minio_files(
     inodes for the move. From then on there is no way back to MinIO. The node copies, verifies and removes one key after
     the other, and goes on if this command is interrupted.
     """
-    from cli.minio.volume_import.removal.dialogue import remove_minio_files  # noqa: PLC0415 - the help need not wait for it
-    from cluster.state.config import expand_range  # noqa: PLC0415 - as above
-
     refuse_remote("it removes files on this machine")
     with exit_on_error():
         volumes = [Path(path).absolute() for text in directories for path in expand_range(text)]
