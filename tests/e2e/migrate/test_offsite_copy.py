@@ -7,6 +7,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import tempfile
 from contextlib import closing
 from pathlib import Path
 
@@ -32,19 +33,34 @@ PROGRAMS = Path(sys.executable).parent
 _, SETTINGS = blocks_of("back-up-objects", "ini")
 *_, INIT, RESTORE = blocks_of("back-up-objects", "sh")
 JOB = (ROOT / "deploy/storectl-backup-offsite.service").read_text()
-STEPS = re.findall(r"(?m)^Exec(?:Start|StopPost)=(.*)", JOB.replace("$$", "$"))
+STEPS = re.findall(r"(?m)^ExecStart=(.*)", JOB.replace("$$", "$"))
+LAST_STEPS = re.findall(r"(?m)^ExecStopPost=(.*)", JOB.replace("$$", "$"))
 SECRET = b"the plans for next year"
+# Kills restic while it waits for its input, and holds a lock.
+INTERRUPTED_COPY = """set -a; . /etc/storectl/offsite.env
+mkfifo /etc/storectl/input
+restic backup --stdin <>/etc/storectl/input &
+until restic list locks --no-lock --quiet | grep -q .; do kill -0 $!; done
+kill -KILL $!; wait; rm /etc/storectl/input"""
 
 
 def run_job(backup, shell):
     """Runs the commands of the unit in their order, and takes the part of systemd."""
-    for step in STEPS:
-        if step.startswith("/bin/systemctl stop"):
-            assert backup.stop() == 0
-        elif step.startswith("/bin/systemctl start"):
-            backup.start()
-        else:
-            shell(f"set -a; . /etc/storectl/offsite.env; {step}")
+
+    def run(step):
+        return shell(f"set -a; . /etc/storectl/offsite.env; RUNTIME_DIRECTORY={runtime}; {step}")
+
+    with tempfile.TemporaryDirectory() as runtime:
+        try:
+            for step in STEPS:
+                if step.startswith("/bin/systemctl stop"):
+                    assert backup.stop() == 0
+                elif not step.startswith("/bin/systemctl is-active"):
+                    run(step)
+        finally:
+            for step in LAST_STEPS:
+                if "start" in run(re.sub(r"(/bin/)?systemctl", "echo", step)):
+                    backup.start()
 
 
 def test_everything_returns_after_the_loss_of_both_stores(tmp_path):
@@ -68,7 +84,8 @@ def test_everything_returns_after_the_loss_of_both_stores(tmp_path):
 
     def shell(script):
         cache = {"RESTIC_CACHE_DIR": str(site / "cache")}
-        subprocess.run(["sh", "-ec", localize(script)], env=os.environ | cache, check=True)
+        command = ["sh", "-ec", localize(script)]
+        return subprocess.check_output(command, env=os.environ | cache, text=True)
 
     def write_settings():
         configuration.mkdir(parents=True)
@@ -92,8 +109,12 @@ def test_everything_returns_after_the_loss_of_both_stores(tmp_path):
             past.advance(40)
             copy_store(store, backup)
             original = read_store(store, past.pairs)
+        shell(INTERRUPTED_COPY)
         run_job(backup, shell)
-        backup.kill()
+        assert backup.stop() == 0
+        with pytest.raises(subprocess.CalledProcessError, match="cluster status"):
+            run_job(backup, shell)
+        assert backup.process is None, "the job has started a node that the operator had stopped"
         shutil.rmtree(site)
 
         with closing(connect(minio)) as offsite:
