@@ -538,9 +538,8 @@ class _Running:
             nursery.cancel_scope.cancel()
 
     def _admin_server(self, handler: Handler) -> HttpServer:
-        return HttpServer(
-            handler, ServerSettings(max_connections=_MAX_ADMIN_CONNECTIONS), emit=self._emit
-        )
+        limits = ServerSettings(max_connections=_MAX_ADMIN_CONNECTIONS)
+        return HttpServer(handler, limits, emit=self._emit, is_s3_port=False)
 
 
 def _admin_limits(config: Config) -> ServerSettings:

@@ -1,4 +1,4 @@
-"""What all routes of the admin listener share: the client behind a proxy, errors in JSON, and security headers."""
+"""What all routes of the admin listener share: the head of the request, errors in JSON, and security headers."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing
@@ -16,13 +16,11 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.encoding import MAX_REQUEST_BYTES, encode_admin_response
 from cluster.admin.service import admin_status_of
 from cluster.base.errors import ClusterError
-from ext.admin_api.connection import CONNECTION, WebConnection
-from s3.http.guard import HeadError
-from s3.protocol.messages import Headers, RequestHead
+from ext.admin_api.connection import HEAD
+from s3.protocol.messages import RequestHead
 
-_HEAD = "storectl.head"  # the key of the RequestHead in the ASGI scope
 # A route that sets one of these headers itself keeps its own value.
-_DEFAULT_HEADERS = {
+DEFAULT_HEADERS = {
     "cache-control": "no-store",
     "content-security-policy": "default-src 'none'; frame-ancestors 'none'",
     "cross-origin-resource-policy": "same-origin",
@@ -42,7 +40,7 @@ def build_application(routes: Sequence[BaseRoute]) -> ASGIApp:
 
 def head_of(request: Request) -> RequestHead:
     """Returns a request's head, with the address, scheme and host of the client even behind a trusted proxy."""
-    head: RequestHead = request.scope[_HEAD]
+    head: RequestHead = request.scope[HEAD]
     return head
 
 
@@ -69,35 +67,11 @@ async def _answer(app: ASGIApp, scope: Scope, receive: Receive, send: Send) -> N
         if message["type"] == "http.response.start":
             message.setdefault("headers", [])
             headers = MutableHeaders(scope=message)
-            for name, value in _DEFAULT_HEADERS.items():
+            for name, value in DEFAULT_HEADERS.items():
                 headers.setdefault(name, value)
         await send(message)
 
-    try:
-        head = _resolve_head(scope)
-    except HeadError as error:
-        app = json_response({"error": str(error)}, error.status)
-    else:
-        scope[_HEAD] = head
-        others = [(name, value) for name, value in scope["headers"] if name != b"host"]
-        headers = [(b"host", head.host.encode()), *others]
-        scope.update(scheme=head.scheme, client=(head.remote, 0), headers=headers)
     await app(scope, receive, send_with_headers)
-
-
-def _resolve_head(scope: Scope) -> RequestHead:
-    connection: WebConnection = scope[CONNECTION]
-    head = RequestHead(
-        method=scope["method"],
-        path=scope["raw_path"],
-        query=scope["query_string"],
-        headers=Headers(scope["headers"]),
-        remote=connection.remote,
-        scheme="https" if connection.tls else "http",
-        http_version=scope["http_version"],
-        tls=connection.tls,
-    )
-    return connection.settings.proxies.resolve(head)
 
 
 async def _answer_error(request: Request, error: Exception) -> Response:

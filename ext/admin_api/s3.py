@@ -94,8 +94,7 @@ async def _run(site: AdminSite, request: Request, send: Send) -> None:
     head = caller.head
     body = _AsgiBody(request, head)
     response = await site.s3.handle(head, body, _s3_caller(site, request, caller))
-    # Hypercorn adds its own Date.
-    headers = [(name, value) for name, value in response.headers if name != b"Date"]
+    headers = list(response.headers)
     if response.status not in {204, 304}:
         body_bytes = len(response.body) if isinstance(response.body, bytes) else 0
         headers.append((b"Content-Length", b"%d" % (response.length or body_bytes)))

@@ -6,6 +6,7 @@ parser.
 """
 
 import math
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 
@@ -45,13 +46,34 @@ class SlowClientDisconnected(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
 
 
+class Responder(ABC):
+    """An application that sends its responses itself, whereas a Handler returns them.
+
+    It also decides which requests matter: until it sets `Connection.is_protected`, a new connection may displace one.
+    """
+
+    @abstractmethod
+    async def respond(
+        self,
+        connection: Connection,
+        head: RequestHead,
+        body: ConnectionBody,
+        parser: h11.Connection,
+    ) -> None:
+        """Frames a response with `parser`, and passes it to `Connection.send_response`. May raise HeadError before."""
+
+    @abstractmethod
+    def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
+        """See Handler."""
+
+
 class Connection:
     """The connection of one client. The server reads `busy`, `since` and `progress` to find idle and slow clients."""
 
     def __init__(
         self,
         client: ClientSocket,
-        handler: Handler,
+        handler: Handler | Responder,
         remote: str,
         emit: Callable[[object], None],
         resolve: Callable[[RequestHead], RequestHead],
@@ -64,12 +86,13 @@ class Connection:
         self.remote = remote
         self._emit = emit
         self._resolve = resolve  # finds the client behind a proxy
-        self._note_idle = note_idle  # called with this connection and `is_idle` if `busy` changes
+        self._note_idle = note_idle  # called with this connection and `is_idle` by `is_protected`
         self._tls = ""  # see RequestHead
         self._pending = bytearray()  # received but not yet parsed
         self.scope = trio.CancelScope()
         self.requests = 0
         self.busy = False  # a request is being read or answered
+        self._is_protected = False
         self.closing = False  # the server stops, so the connection ends after the current request
         # The next response tells the client to reconnect. Unlike closing an idle connection, that can fail no request.
         self.is_leaving = False
@@ -82,6 +105,17 @@ class Connection:
         self._early: EarlyResponse | None = None
         self._early_unsent = b""
         self._sent = 0  # bytes of the body of the current response
+
+    @property
+    def is_protected(self) -> bool:
+        """Whether no new connection may displace this one. It ends with each request."""
+        return self._is_protected
+
+    @is_protected.setter
+    def is_protected(self, is_protected: bool) -> None:
+        if is_protected != self._is_protected:
+            self._note_idle(self, is_idle=not is_protected)
+        self._is_protected = is_protected
 
     async def serve(self) -> None:
         """Answers requests until a response ends the connection, or the client disconnects or sends a malformed one.
@@ -112,16 +146,29 @@ class Connection:
         self._head = head
         self.is_download = False
         with self._admit(self, head):
-            return await self._answer(head, parser)
+            body = ConnectionBody(self, head, parser)
+            if body.wants_continue and body.is_read:
+                # The body is empty, but without "100 Continue" botocore misreads the next response on the connection.
+                await self.send_continue()
+            self._begin_phase(busy=True, handling=True)
+            if isinstance(self._handler, Responder):
+                await self._handler.respond(self, head, body, parser)
+                return await self._end_exchange(body, parser)
+            return await self._answer(self._handler, head, body)
 
-    async def _answer(self, head: RequestHead, parser: h11.Connection) -> bool:
+    async def _end_exchange(self, body: ConnectionBody, parser: h11.Connection) -> bool:
+        """Ends a request that a Responder has answered. Returns whether the connection can be reused."""
+        if parser.our_state not in {h11.DONE, h11.MUST_CLOSE}:  # the response is truncated
+            return False
+        self.progress.wait()  # its end may still be in the socket
+        self._begin_phase(busy=False, handling=False)
+        if not body.is_read:
+            await self._linger()
+        return parser.our_state is h11.DONE
+
+    async def _answer(self, handler: Handler, head: RequestHead, body: ConnectionBody) -> bool:
         """Calls the handler and sends its response. Returns whether the connection can be reused."""
-        body = ConnectionBody(self, head, parser)
-        if body.wants_continue and body.is_read:
-            # The body is empty, but without "100 Continue" botocore misreads the next response on the connection.
-            await self.send_continue()
-        self._begin_phase(busy=True, handling=True)
-        response = await self._handler.handle(head, body)
+        response = await handler.handle(head, body)
         self._begin_phase(busy=True, handling=False)
         keep = not response.close and body.is_worth_reading and _keeps_alive(head)
         self.is_download = head.method == "GET" and response.status < 300
@@ -171,7 +218,7 @@ class Connection:
     def is_read_abandoned(self) -> bool:
         """Returns whether the handler works on a GET or HEAD whose client has gone."""
         is_read = self._head is not None and self._head.method in {"GET", "HEAD"}
-        return self._is_handling and is_read and self._client.has_hung_up()
+        return self._is_handling and is_read and self.has_hung_up()
 
     def excuse(self, seconds: float, now: float) -> None:
         """Exempts the last `seconds` from the client's time limits, because the server did not run in them."""
@@ -209,7 +256,7 @@ class Connection:
 
     def _begin_phase(self, *, busy: bool, handling: bool) -> None:
         if busy != self.busy:
-            self._note_idle(self, is_idle=not busy)
+            self.is_protected = busy and not isinstance(self._handler, Responder)
         self.busy = busy
         self.reading_head = False
         self._is_handling = handling
@@ -290,7 +337,26 @@ class Connection:
         """Pushes back bytes that were given to the parser but belong to the next request."""
         self._pending[:0] = data
 
-    # -- responses
+    # -- for a Responder
+
+    def can_be_reused(self, head: RequestHead) -> bool:
+        """Returns whether the client and the server both want another request to follow this one."""
+        return _keeps_alive(head) and not self.closing and not self.is_leaving
+
+    def has_hung_up(self) -> bool:
+        """See ClientSocket."""
+        return self._client.has_hung_up()
+
+    async def send_response(self, data: bytes) -> None:
+        """Sends the next bytes of a response, within the time limit of a download. Raises BodyError."""
+        if self._is_handling:
+            self._begin_phase(busy=True, handling=False)
+            self.is_download = True
+        self.progress.wait()
+        await self._send(data)
+        self.progress.stop_waiting()
+
+    # -- the responses of a Handler
 
     async def _respond(self, head: RequestHead, response: Response, *, keep: bool) -> None:
         body = response.body

@@ -24,7 +24,7 @@ from cluster.base.private_socket import read_peer_user
 from cluster.base.supervision import keep_running, run_isolated
 from s3.http.certificate import Certificate
 from s3.http.client_socket import ClientSocket
-from s3.http.connection import Connection
+from s3.http.connection import Connection, Responder
 from s3.http.connection_counts import ConnectionCounts
 from s3.http.guard import HeadError
 from s3.http.idle_connections import IdleConnections
@@ -86,13 +86,14 @@ class HttpServer:
 
     def __init__(
         self,
-        handler: Handler,
+        handler: Handler | Responder,
         settings: ServerSettings | None = None,
         *,
         emit: Callable[[object], None],
         certificate: Certificate | None = None,
         counts: ConnectionCounts | None = None,
         on_request: Callable[[Connection], None] | None = None,
+        is_s3_port: bool = True,
     ) -> None:
         """Creates the server.
 
@@ -103,7 +104,9 @@ class HttpServer:
             certificate: Makes it serve HTTPS.
             counts: Is shared with the other processes that accept on the port.
             on_request: Is called with the connection on which a request begins.
+            is_s3_port: Only that port counts in the metrics, and keeps the certificate current for all ports.
         """
+        self._is_s3_port = is_s3_port
         self._on_request = on_request
         self._handler = handler
         self._emit = emit
@@ -112,7 +115,8 @@ class HttpServer:
         self._connections: set[Connection] = set()
         self._counts = counts if counts is not None else ConnectionCounts()
         self._counts.clear()  # the process that this one replaces may have counted until it was killed
-        self._idle = IdleConnections(self._counts)
+        self._displaces_strangers = isinstance(handler, Responder)
+        self._idle = IdleConnections(self._counts, includes_strangers=self._displaces_strangers)
         self._connections_by_group = Tally()
         self._requests = Tally()  # in progress, by their client, and by their client and path
         self._accepting = trio.CancelScope()
@@ -132,7 +136,7 @@ class HttpServer:
         """Serves until `stop` is called and the requests in flight are answered or out of time."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._supervise, self._sweep)
-            if self._certificate is not None:
+            if self._certificate is not None and self._is_s3_port:
                 nursery.start_soon(self._supervise, self._certificate.watch)
             async with trio.open_nursery() as connections:
                 try:
@@ -277,6 +281,9 @@ class HttpServer:
         if self._surplus or connection.requests >= settings.max_requests_per_connection:
             connection.is_leaving = True
             self._surplus = max(0, self._surplus - 1)
+        if self._displaces_strangers:  # their requests must not use up the share of an operator
+            yield
+            return
         limit = min(settings.max_connections, settings.max_connections_per_address)
         if head.remote in settings.proxies:  # the proxy has not named its client
             limit = settings.max_connections
@@ -294,7 +301,7 @@ class HttpServer:
 
     async def _run(self, connection: Connection, sock: trio.socket.SocketType, remote: str) -> None:
         """Serves one client. An error ends only its connection."""
-        count = int(sock.family != socket.AF_UNIX)  # the admin socket is not counted
+        count = int(self._is_s3_port)
         _ACCEPTED.add(count)
         OPEN_CONNECTIONS.add(count)
         try:
@@ -307,7 +314,7 @@ class HttpServer:
             group = address_group(remote)
             self._connections_by_group.add(group, -1)
             self._counts.add(-1)
-            if not connection.busy:
+            if not connection.is_protected:
                 self._idle.note(group, connection, is_idle=False)
             sock.close()
 

@@ -41,7 +41,7 @@ def test_the_start_of_a_node_loads_no_other_command():
 def test_a_node_loads_no_command_line():
     loaded = modules_with("cli.serve.start")
     assert "cluster.node.running" in loaded
-    assert not loaded & {"click", "cli.output.console", "rich", "starlette", "hypercorn"}
+    assert not loaded & {"click", "cli.output.console", "rich", "starlette"}
 
 
 def test_a_migration_loads_no_node():

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from starlette.responses import Response
+from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
 from cluster.base.listening import bound_port, open_listeners
@@ -56,13 +56,16 @@ async def serving(**settings):
     async def bug(request):
         raise RuntimeError("a secret")
 
-    async def connect(sent=b""):
-        stream = await trio.open_tcp_stream("127.0.0.1", bound)
+    async def streamed(request):
+        return StreamingResponse(["one", "two"])
+
+    async def connect(sent=b"", source=None):
+        stream = await trio.open_tcp_stream("127.0.0.1", bound, local_address=source)
         streams.push_async_callback(stream.aclose)
         await stream.send_all(sent)
         return stream
 
-    handlers = (echo, client, held, endless, impatient, bug)
+    handlers = (echo, client, held, endless, impatient, bug, streamed)
     routes = [Route(f"/{one.__name__}", one, methods=["GET", "POST"]) for one in handlers]
     listeners = await open_listeners("127.0.0.1", 0)
     bound, world.connect = bound_port(listeners), connect
@@ -215,6 +218,33 @@ async def test_idle_connections_are_displaced_and_authenticated_requests_are_not
         world.release.set()
         for stream in busy:
             assert (await read_to_end(stream)).endswith(b"released")
+
+
+async def test_the_stalled_requests_of_strangers_do_not_close_their_path_to_an_operator():
+    async with serving(max_connections=4, stop_seconds=0) as world:
+        for _ in range(8):
+            stream = await world.connect(head("/echo", "Content-Length: 2", "Expect: 100-continue"))
+            assert b" 100 " in await stream.receive_some()
+        assert (await ask(world, head("/echo", "Content-Length: 2") + b"hi")).endswith(b"hi")
+
+
+async def test_the_address_with_the_most_connections_gives_way_first():
+    async with serving(max_connections=4) as world:
+        operator = await world.connect(source="127.0.0.2")
+        for _ in range(8):
+            stream = await world.connect(head("/echo", close=False))
+            assert b" 200 " in await stream.receive_some()
+        await operator.send_all(head("/client"))
+        assert b"127.0.0.2" in await read_to_end(operator)
+
+
+async def test_a_response_of_unknown_length_keeps_its_connection_and_a_head_has_no_body():
+    async with serving() as world:
+        request = head("/streamed", close=False)
+        answers = await ask(world, request.replace(b"POST", b"HEAD") + request + head("/client"))
+        assert answers.count(b"HTTP/1.1 200") == 3
+        assert answers.count(b"3\r\none\r\n3\r\ntwo\r\n0\r\n\r\n") == answers.count(b"two") == 1
+    assert not world.events
 
 
 @pytest.mark.parametrize(("proxies", "answer"), [([], b""), (["127.0.0.1"], b"hi")])

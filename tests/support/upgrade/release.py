@@ -26,7 +26,7 @@ def check_out_release(directory: Path, commit: str = RELEASE) -> Path:
     # A release uses private names of the first three, so it gets its own versions, and what only these need. They
     # take precedence in its directory.
     pins = re.findall(
-        r"^(?:aioquic|apsw|hypercorn|pyopenssl|service-identity)==\S+",
+        r"^(?:aioquic|apsw|hypercorn|h2|hpack|hyperframe|priority|pyopenssl|service-identity|wsproto)==\S+",
         (directory / "requirements.txt").read_text(),
         re.MULTILINE,
     )
