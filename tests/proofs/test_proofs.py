@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.proofs.record import RESULTS, Carry, Record
+from tests.proofs.record import RESULTS, Record
 from tests.support.checkout import ROOT
 
 MAKEFILE = """\
@@ -82,51 +82,25 @@ def test_a_test_that_has_passed_is_repeated_only_for_another_product(checkout):
     assert failures == ("test_a.py::test[call]", "test_a.py::test[teardown]")
     commit(checkout, {"storectl/new.py": "import trio"})
     assert prove(checkout, "long") == (0, names)
-    assert Record(checkout).state_of("long") == "passed"
+    assert Record(checkout).results["long"].outcome == "passed"
 
 
-def test_a_result_holds_until_the_product_changes_in_more_than_its_version(checkout):
+def test_a_proof_runs_again_if_the_product_has_changed_in_more_than_its_version(checkout):
     assert prove(checkout, "sim") == (0, ["sim"])
     commit(checkout, {"cluster/base/version.py": '__version__ = "1"\n', "CHANGELOG.md": "1"})
-    assert Record(checkout).state_of("sim") == "passed"
+    assert prove(checkout, "sim") == (0, [])
     commit(checkout, {"cluster/base/version.py": '__version__ = "1"\nimport trio\n'})
-    assert Record(checkout).state_of("sim") == "outdated"
+    assert prove(checkout, "sim") == (0, ["sim"])
 
 
-@pytest.mark.long
-def test_a_result_is_carried_over_a_change_only_with_a_reason_and_by_name(checkout):
-    assert prove(checkout, "--carry=It is harmless.", "chaos") == (1, [])  # it has never run
-    prove(checkout, "sim", "chaos")
-    seen = Record(checkout).results["chaos"].commit
-    commit(checkout, {"cli/help.py": "import click"})
-    assert prove(checkout, "--carry=", "chaos") == prove(checkout, "--carry=Only help.") == (2, [])
-    assert prove(checkout, "--carry=Only help.", "chaos") == (0, [])
-    assert prove(checkout, "sim", "chaos") == (0, ["sim"])
-    record = Record(checkout)
-    assert record.results["chaos"].commit == seen
-    assert record.results["chaos"].carries == (Carry(seen, record.find_commit(), "Only help."),)
-    commit(checkout, {"cli/help.py": "import rich"})
-    assert prove(checkout, "chaos") == (0, ["chaos"])
-    assert not Record(checkout).results["chaos"].carries
-
-
-@pytest.mark.long
-def test_the_simulator_is_not_carried_over_a_change_of_the_cluster(checkout):
-    prove(checkout, "sim")
-    commit(checkout, {"s3/new.py": "import h11"})
-    assert prove(checkout, "--carry=It has no S3.", "sim") == (0, [])
-    commit(checkout, {"cluster/new.py": "import trio"})
-    assert prove(checkout, "--carry=It is small.", "sim") == (1, [])
-    assert Record(checkout).state_of("sim") == "outdated"
-
-
-def test_neither_a_failure_nor_the_long_tests_are_carried_over(checkout):
-    commit(checkout, {"test_a.py": TESTS, "mended": "", ".cache/chaos-fails": ""})
-    assert prove(checkout, "chaos", "long")[0] == 1
+def test_after_a_fix_the_other_proofs_keep_their_results_and_their_commits(checkout):
+    frozen = Record(checkout).find_commit()
+    assert prove(checkout, "sim", "chaos") == (0, ["sim", "chaos"])
     commit(checkout, {"cli/fix.py": "import click"})
-    for name in "chaos", "long":
-        assert prove(checkout, "--carry=It is small.", name) == (1, [])
-        assert Record(checkout).state_of(name) == "outdated"
+    assert prove(checkout, "sim") == (0, ["sim"])
+    record = Record(checkout)
+    results = {name: (result.outcome, result.commit) for name, result in record.results.items()}
+    assert results == {"sim": ("passed", record.find_commit()), "chaos": ("passed", frozen)}
 
 
 def test_nothing_is_recorded_for_uncommitted_code(checkout):
