@@ -32,9 +32,10 @@ pytestmark = pytest.mark.interop
 PROGRAMS = Path(sys.executable).parent
 _, SETTINGS = blocks_of("back-up-objects", "ini")
 *_, INIT, RESTORE = blocks_of("back-up-objects", "sh")
-JOB = (ROOT / "deploy/storectl-backup-offsite.service").read_text()
-STEPS = re.findall(r"(?m)^ExecStart=(.*)", JOB.replace("$$", "$"))
-LAST_STEPS = re.findall(r"(?m)^ExecStopPost=(.*)", JOB.replace("$$", "$"))
+UNIT = (ROOT / "deploy/storectl-backup-offsite.service").read_text()
+JOB = UNIT.replace("$$", "$").replace("\\\\", "\\")
+STEPS = re.findall(r"(?m)^ExecStart=(.*)", JOB)
+LAST_STEPS = re.findall(r"(?m)^ExecStopPost=(.*)", JOB)
 SECRET = b"the plans for next year"
 # Kills restic while it waits for its input, and holds a lock.
 INTERRUPTED_COPY = """set -a; . /etc/storectl/offsite.env
@@ -87,9 +88,9 @@ def test_everything_returns_after_the_loss_of_both_stores(tmp_path):
         command = ["sh", "-ec", localize(script)]
         return subprocess.check_output(command, env=os.environ | cache, text=True)
 
-    def write_settings():
-        configuration.mkdir(parents=True)
-        (configuration / "offsite.env").write_text(localize(SETTINGS))
+    def write_settings(settings=SETTINGS):
+        configuration.mkdir(parents=True, exist_ok=True)
+        (configuration / "offsite.env").write_text(localize(settings))
 
     with (
         running_minio(tmp_path / "minio") as minio,
@@ -109,6 +110,11 @@ def test_everything_returns_after_the_loss_of_both_stores(tmp_path):
             past.advance(40)
             copy_store(store, backup)
             original = read_store(store, past.pairs)
+        write_settings(SETTINGS.replace(" /mnt/drive2", ""))
+        with pytest.raises(subprocess.CalledProcessError) as refused:
+            run_job(backup, shell)
+        assert "2 drives, but DIRECTORIES has only 1" in refused.value.output
+        write_settings()
         shell(INTERRUPTED_COPY)
         run_job(backup, shell)
         assert backup.stop() == 0
