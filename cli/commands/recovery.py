@@ -118,13 +118,11 @@ def resume_collection(*, state: Path | None, as_json: bool) -> None:
 def _list_undecodable(
     state: Path | None, plan: api.RecoveryPlan
 ) -> Iterator[api.UndecodableVersion]:
-    object_sets = [row.set for row in plan.sets if isinstance(row.set, int)]
-    for set_id in object_sets:
-        start: str | None = ""
-        while start is not None:
-            page = call_node(state, api.ListUndecodableObjects(plan.survivors, set_id, start))
-            yield from page.objects
-            start = page.next
+    start: str | None = ""
+    while start is not None:
+        page = call_node(state, api.ListUndecodableObjects(plan.survivors, start))
+        yield from page.objects
+        start = page.next
 
 
 def _confirm() -> None:

@@ -53,7 +53,6 @@ async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
     return QueueReport(
         bytes=total,
         limit_ratio=total / max(limit, 1),
-        is_limited=True,
         backlogs=listed[:_MOST_LISTED],
         unlisted=len(listed[_MOST_LISTED:]),
     )

@@ -111,9 +111,7 @@ def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
         tolerance_now = tolerates(layout, down, objects_only=True)
         tolerance_afterwards = tolerates(layout, down - failed, objects_only=True)
         degraded.append(
-            DegradedSet(
-                set_id=0, tolerates=tolerance_now.drives, tolerates_then=tolerance_afterwards.drives
-            )
+            DegradedSet(tolerates=tolerance_now.drives, tolerates_then=tolerance_afterwards.drives)
         )
     return NodeRetirement(
         node=target,

@@ -388,7 +388,7 @@ def _sample_cluster(status: ClusterStatus) -> Iterator[Sample]:
             yield _TURNED_OFF, (work,), float(work in status.fork.turned_off)
     yield from _count_up(_DRIVES, (drive.state not in _OUT_OF_SERVICE for drive in _placed(status)))
     for health in status.sets:
-        yield from measure(_OF_SET, health, str(health.set))
+        yield from measure(_OF_SET, health, "0")  # the label `set` has no other value
     for tier in status.tiers or ():
         yield from measure(_OF_TIER, tier, tier.tier)
     for backup in status.backups or ():

@@ -20,11 +20,9 @@ class PositionInfo(DriveLocation, frozen=True):
 
 
 class SetInfo(AdminResponse, frozen=True):
-    """The drives of all erasure sets together. The command of version 2.0 requires `set` and `is_used`."""
+    """The drives of all erasure sets together."""
 
-    set: int  # always 0
     code: str  # such as "4+2"
-    is_used: bool  # always true
     positions: list[PositionInfo]  # one for each drive
     moves: int  # the pieces of data that have yet to move to another drive, or to be rebuilt
 

@@ -114,7 +114,6 @@ class RevokeNode(AdminRequest[NodeRevocation], frozen=True):
 class DegradedSet(AdminResponse, frozen=True):
     """The fault tolerance of the erasure sets while a node with failed drives is being retired."""
 
-    set_id: int  # always 0; the command of version 2.0 requires it
     tolerates: int  # further losses until the rebuild ends; -1 if some writes fail
     tolerates_then: int  # further losses after it
 

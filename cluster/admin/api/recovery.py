@@ -89,7 +89,6 @@ class ListUndecodableObjects(AdminRequest[UndecodablePage], frozen=True):
 
     route = "GET /recovery/undecodable"
     survivors: str
-    set: int  # always 0
     start: Annotated[str, msgspec.Meta(pattern=r"^([0-9a-f]{2})*$")] = ""
 
 

@@ -45,7 +45,6 @@ class UnreadableCount(AdminResponse, frozen=True):
 class SetHealth(AdminResponse, frozen=True):
     """The health of the erasure sets together, as the weakest of them determines it."""
 
-    set: int  # always 0; the command of version 2.0 requires it
     code: str
     drives: int
     voting: int
@@ -76,7 +75,6 @@ class QueueReport(AdminResponse, frozen=True, kw_only=True):
 
     bytes: int  # see QueueInfo
     limit_ratio: float  # the fraction of their limit that they use
-    is_limited: bool  # always true
     # The queues that have 1 MiB, are a minute old or have lost changes: at most 20, the largest first.
     backlogs: list[QueueInfo]
     unlisted: int
@@ -217,7 +215,6 @@ class PartPlacement(AdminResponse, frozen=True):
     data_id: str
     code: str
     codec: str
-    set: int  # always 0
     shards: list[ShardInfo]
     shared: bool = False  # other objects may use the same shards
 
@@ -228,7 +225,6 @@ class ObjectPlacement(AdminResponse, frozen=True):
     bucket: BucketIdentity
     key: str
     row: str  # the key of its row in the drives' indexes, in hexadecimal
-    home_set: int  # always 0
     ballot: tuple[int, ...]  # of the last change of its metadata
     version: VersionInfo
     parts: list[PartPlacement]

@@ -54,9 +54,7 @@ def _describe_holders(layout: Layout, names: NodeNames) -> api.SetInfo:
     for position in positions:
         held[position.ref].append(position)
     return api.SetInfo(
-        set=0,
         code=str(layout.code),
-        is_used=True,
         positions=[
             api.PositionInfo(
                 ref.drive.hex(),

@@ -9,7 +9,7 @@ import trio
 from cluster.admin.api import recovery as api
 from cluster.admin.forced_recovery import finish_recovery, force_recovery, prepare_recovery
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.base.errors import ConfigError, NotFoundError
+from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import DriveStatus
 from cluster.healing.gc.lost_referrers import restore_referrers
@@ -151,8 +151,6 @@ async def _list_undecodable(
     """Returns one page of the versions that have too few shards on the surviving drives."""
     node = context.node
     planned = await _plan_again(node, request.survivors)
-    if request.set != KeySpace.OBJECTS:
-        raise NotFoundError("set", str(request.set))
     survey = Survey(node.registers, node.layout, node.core.layout_drives, planned.survivors.drives)
     start: RowKey | None = RowKey(bytes.fromhex(request.start)) or span_of(KeySpace.OBJECTS)[0]
     undecodable = list[Undecodable]()

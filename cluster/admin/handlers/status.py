@@ -180,7 +180,6 @@ def _describe_health(node: Node, layout: Layout, drives: Sequence[DriveStatus]) 
     with_divided_space = {drive.drive: drive for drive in shares}
     loads = _find_loads(layout)
     return api.SetHealth(
-        set=0,
         code=str(code),
         drives=len(members),
         voting=sum(drive.drive in members and drive.state in VOTING for drive in drives),
@@ -295,7 +294,6 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
         bucket=api.BucketIdentity(bucket.name, bucket.bucket_id.hex(), bucket.epoch),
         key=request.key,
         row=row.hex(),
-        home_set=0,
         ballot=astuple(reading.ballot),
         version=api.VersionInfo(
             size=live.size,
@@ -330,7 +328,6 @@ async def _describe_part(node: Node, row: RowKey, part: Part) -> api.PartPlaceme
         data_id=part.data_id.hex(),
         code=f"{part.k}+{part.m}",
         codec=part.codec,
-        set=0,
         shards=shards,
         shared=part.shared is not None,
     )

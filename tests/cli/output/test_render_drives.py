@@ -65,7 +65,7 @@ def test_the_fault_tolerance_during_a_replacement_is_shown(capsys, now, then, me
 
 def test_the_fault_tolerance_during_a_node_retirement_is_shown(capsys):
     plan = NodeRetirement(
-        node=7, name="7", positions=2, is_draining=False, is_empty=False, degraded_sets=[DegradedSet(3, 0, 2)]
+        node=7, name="7", positions=2, is_draining=False, is_empty=False, degraded_sets=[DegradedSet(0, 2)]
     )  # fmt: skip
     output.print_node_retirement("7", [plan])
     assert "the affected data can lose no other drive; afterwards 2." in capsys.readouterr().out
