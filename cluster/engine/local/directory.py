@@ -251,7 +251,7 @@ class DriveDirectory:
         self.journal.open(self.writer, prepared.end, is_current=prepared.is_current)
         if prepared.rollback:
             self.apply(Batch(ctl={ROLLBACK: prepared.rollback.encode()}))
-        if prepared.is_live_copy and prepared.end:
+        if prepared.copy.is_live and prepared.end:
             self.apply(Batch(ctl={RESTORED: b"%d" % prepared.end.entry.time_ms, "clean": b"0"}))
         self.restored_ms = int(self.writer.value(RESTORED) or 0)
         if self.external_index:

@@ -214,9 +214,10 @@ class LocalDrive(IndexedDrive):
             if commit > directory.durable and self.state in ANSWERING and not directory.rollback:
                 self.check_rollback(CommitWatermark(0, commit))
 
-        is_copied = directory.prepared.is_copied
+        prepared = directory.prepared
+        is_unjournaled_copy = prepared.copy.includes_index and prepared.end is None
         self._settings.siblings.compare(
-            self.drive_id, directory.sibling_commits, check if is_copied else None
+            self.drive_id, directory.sibling_commits, check if is_unjournaled_copy else None
         )
 
     async def examine_copy[T](self, work: Callable[[CopiedShards], T]) -> T:

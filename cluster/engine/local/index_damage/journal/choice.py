@@ -3,6 +3,7 @@
 import attrs
 
 from cluster.engine.index.group_commit import COMMIT_SEQ
+from cluster.engine.local.index_damage.journal.copy_kind import CopyKind
 from cluster.engine.local.index_damage.journal.entries import (
     JournalCommit,
     JournalEnd,
@@ -26,7 +27,6 @@ class FoundIndex:
     """
 
     exists: bool = True
-    is_copied: bool = False
     is_clean: bool = False
     commit: int = 0
     journaled: int = 0
@@ -34,36 +34,26 @@ class FoundIndex:
     mtime_ns: int = 0
     damage: str = ""
 
+    def shows_running_store(self, end: JournalEnd) -> bool:
+        """Returns whether this index and a journal that ends like this cannot both be from one clean stop."""
+        has_other_commits = self.commit not in {0, end.entry.commit}
+        return end.phase is not JournalPhase.CLOSED or has_other_commits
+
 
 @attrs.frozen(kw_only=True)
 class JournalEvidence:
-    """An index, the end of its journal, and the commits that the state directory knows of (see DriveDirectory).
-
-    Only the journal is copied if a restore has skipped meta.db, because no checkpoint had changed that.
-    """
+    """An index, the end of its journal, and the commits that the state directory knows of (see DriveDirectory)."""
 
     index: FoundIndex
     end: JournalEnd
     acknowledged: int
     unjournaled: int
-    is_journal_copied: bool
+    copy: CopyKind
 
     @property
     def lead(self) -> int:
         """The number of commits by which the index is ahead of the journal. It may be negative."""
         return self.index.commit - self.end.entry.commit
-
-    @property
-    def is_copy(self) -> bool:
-        """Whether the index or the journal was copied, from a running or a stopped store."""
-        return self.index.is_copied or self.is_journal_copied
-
-    @property
-    def is_live_copy(self) -> bool:
-        """Whether the files are copies from different times, so that any of them may be ahead of the others."""
-        has_other_commits = self.index.commit != 0 and self.lead != 0
-        was_stopped = self.end.phase is JournalPhase.CLOSED and not has_other_commits
-        return self.is_copy and not was_stopped
 
     @property
     def is_outdated(self) -> bool:
@@ -73,15 +63,15 @@ class JournalEvidence:
             return True
         if index.commit > index.journaled:
             # Version 1.2 has used the drive since, or its backup was restored over a later store.
-            is_old_backup = index.is_copied and index.is_clean and not index.journaled
+            is_old_backup = self.copy.includes_index and index.is_clean and not index.journaled
             if self.lead > 0 or is_old_backup:
                 return True
-        is_index_trusted = not (index.is_copied or index.damage)
+        is_index_trusted = not (self.copy.includes_index or index.damage)
         if self.lead > 0 and is_index_trusted:
             return True
         # In a live copy, the index and the state directory may simply have been copied later than the journal.
         last_known_commit = max(index.commit, self.acknowledged)
-        return not self.is_live_copy and last_known_commit > self.end.entry.commit
+        return not self.copy.is_live and last_known_commit > self.end.entry.commit
 
     @property
     def may_follow_power_failure(self) -> bool:
@@ -96,7 +86,7 @@ class JournalEvidence:
         That does not matter in a live copy, whose restore reports the time of that commit.
         """
         is_closed = self.end.phase is JournalPhase.CLOSED and not self.end.is_torn
-        return self.lead < 0 and not is_closed and not self.is_live_copy
+        return self.lead < 0 and not is_closed and not self.copy.is_live
 
     def explain_rebuild(self) -> str:
         """Returns why the index is to be replaced, or "" if it stays."""
@@ -104,7 +94,7 @@ class JournalEvidence:
         last = self.end.entry
         if index.exists and self.is_outdated:
             return ""  # a rebuild would lose acknowledged commits
-        if index.exists and self.is_live_copy:
+        if index.exists and self.copy.is_live:
             return COPIED
         if index.damage:
             return index.damage

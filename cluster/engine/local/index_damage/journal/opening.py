@@ -19,6 +19,7 @@ from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.index_damage.copied_index import is_backdated, is_index_copied
 from cluster.engine.local.index_damage.journal.choice import COPIED, FoundIndex, JournalEvidence
 from cluster.engine.local.index_damage.journal.copied_shards import were_shards_copied_earlier
+from cluster.engine.local.index_damage.journal.copy_kind import CopyKind
 from cluster.engine.local.index_damage.journal.entries import (
     JOURNAL_FILE,
     DamagedJournalError,
@@ -77,22 +78,20 @@ class PreparedIndex:
     """The state in which `IndexOpening.prepare` has left a drive.
 
     Attributes:
+        copy: What kind of copy it is. Only a drive with a journal is ever found to be a live one.
         end: The end of its journal, if it has one.
         is_current: Whether the journal and the index have the same commits.
         rebuilt_because: What was wrong with the former index, or "" if it was kept.
         is_damage: Whether that was the fault of the disk, and is not counted yet.
-        is_copied: Whether the drive has no journal, and its files are copies.
-        is_live_copy: Whether the drive is a file copy of a running store of one drive.
         rollback: Why the index lacks acknowledged commits, or "".
         journal_error: Why the first or last entry of its journal could not be read, if that was so.
     """
 
+    copy: CopyKind
     end: JournalEnd | None = None
     is_current: bool = False
     rebuilt_because: str = ""
     is_damage: bool = False
-    is_copied: bool = False
-    is_live_copy: bool = False
     rollback: str = ""
     journal_error: DiskErrorKind | None = None
 
@@ -132,48 +131,52 @@ class IndexOpening:
             OSError, apsw.Error: The disk fails, or is full.
         """
         written_ms = _find_last_write(self._place)
-        is_copied = not was_open and is_index_copied(self._root, self._place)
+        copy = CopyKind.ORIGINAL
+        if not was_open and is_index_copied(self._root, self._place):
+            copy = CopyKind.STOPPED
         end, journal_error = self._find_end()
-        if (
-            end is not None
-            and not is_alone
-            and self._may_predate_growth(end, acknowledged, is_copied=is_copied)
-        ):
+        if end is not None and not is_alone and self._may_predate_growth(end, acknowledged, copy):
             end = None  # an index from this journal must not vote beside the other drives
         if end is None:
-            self._refuse_empty_index()
-            self._refuse_torn_copy(is_copied=is_copied)
-            is_disk_at_fault = is_alone and not is_copied
-            is_mixed = (
-                is_copied
-                and not is_alone
-                and written_ms > 0
-                and self._has_earlier_shards(written_ms)
-            )
-            return PreparedIndex(
-                is_copied=is_copied,
-                rollback=_EARLIER_SHARDS if is_mixed else "",
-                journal_error=journal_error if is_disk_at_fault else None,
-            )
-        index = self._inspect(is_copied=is_copied, was_open=was_open)
-        is_journal_copied = (
-            index.exists and not was_open and is_backdated(self._root / JOURNAL_FILE)
-        )
+            return self._prepare_unjournaled(copy, written_ms, journal_error, is_alone=is_alone)
+        index = self._inspect(was_open=was_open)
+        if (
+            copy is CopyKind.ORIGINAL
+            and index.exists
+            and not was_open
+            and self._is_journal_restored()
+        ):
+            copy = CopyKind.STOPPED_JOURNAL
+        if index.shows_running_store(end):
+            copy = copy.as_live()
         evidence = JournalEvidence(
-            index=index,
-            end=end,
-            acknowledged=acknowledged,
-            unjournaled=unjournaled,
-            is_journal_copied=is_journal_copied,
+            index=index, end=end, acknowledged=acknowledged, unjournaled=unjournaled, copy=copy
         )
         prepared = self._keep_or_rebuild(evidence, has_failed=has_failed)
-        if (
-            evidence.is_copy
-            and not prepared.is_live_copy
-            and self._has_earlier_shards(end.entry.time_ms)
-        ):
-            return attrs.evolve(prepared, is_live_copy=True)
+        if prepared.copy.is_stopped and self._has_earlier_shards(end.entry.time_ms):
+            return attrs.evolve(prepared, copy=copy.as_live())
         return prepared
+
+    def _prepare_unjournaled(
+        self,
+        copy: CopyKind,
+        written_ms: int,
+        journal_error: DiskErrorKind | None,
+        *,
+        is_alone: bool,
+    ) -> PreparedIndex:
+        """Does the work of `prepare` for a drive without a usable journal. Its index is from `written_ms`."""
+        self._refuse_empty_index()
+        self._refuse_torn_copy(copy)
+        if copy is CopyKind.ORIGINAL:
+            return PreparedIndex(copy=copy, journal_error=journal_error if is_alone else None)
+        if not is_alone and written_ms > 0 and self._has_earlier_shards(written_ms):
+            return PreparedIndex(copy=copy, rollback=_EARLIER_SHARDS)
+        return PreparedIndex(copy=copy)
+
+    def _is_journal_restored(self) -> bool:
+        """Returns whether the journal's file looks as if it was restored."""
+        return is_backdated(self._root / JOURNAL_FILE)
 
     def _has_earlier_shards(self, as_of_ms: int) -> bool:
         """Returns whether the shard files were copied before the index, whose state is that of about this time."""
@@ -185,14 +188,15 @@ class IndexOpening:
                 raise
             return False
 
-    def _may_predate_growth(self, end: JournalEnd, acknowledged: int, *, is_copied: bool) -> bool:
+    def _may_predate_growth(self, end: JournalEnd, acknowledged: int, copy: CopyKind) -> bool:
         """Returns whether the journal of a node that knows of other drives may be from before these were used.
 
         Growth empties the journal. So one that was not restored, and has the last acknowledged commit, shows that the
         other drives are not in use yet.
         """
-        is_restored = is_copied or is_backdated(self._root / JOURNAL_FILE)
-        return is_restored or not 0 < acknowledged <= end.entry.commit
+        if copy is not CopyKind.ORIGINAL or self._is_journal_restored():
+            return True
+        return not 0 < acknowledged <= end.entry.commit
 
     def _keep_or_rebuild(self, evidence: JournalEvidence, *, has_failed: bool) -> PreparedIndex:
         """Acts on the evidence. If a rebuild fails, the index stays in use as far as it can be trusted."""
@@ -209,7 +213,7 @@ class IndexOpening:
                 raise DamagedIndexError(f"{reason}. Nor is its journal intact: {error}") from error
             return self._keep_without_journal(evidence)
         except apsw.FullError as error:
-            is_suspect = index.damage or evidence.is_live_copy or evidence.lead
+            is_suspect = index.damage or evidence.copy.is_live or evidence.lead
             if not is_suspect and self._is_intact():
                 return self._keep(evidence)
             needed_mib = evidence.end.offset // 2**20 + 1
@@ -220,24 +224,25 @@ class IndexOpening:
         if evidence.lead and isinstance(evidence.end.entry, JournalCommit):
             with self._open() as index:
                 index.apply(Batch(changes=evidence.end.entry.changes))
-        return PreparedIndex(end=evidence.end, is_current=True)
+        return PreparedIndex(copy=evidence.copy, end=evidence.end, is_current=True)
 
     def _keep_without_journal(self, evidence: JournalEvidence) -> PreparedIndex:
         """Keeps the index, because the journal cannot replace it. Raises DamagedIndexError if it is damaged."""
         index = evidence.index
+        copy = evidence.copy
         try:
-            self._refuse_torn_copy(is_copied=index.is_copied)
+            self._refuse_torn_copy(copy)
             self._recover().close(checkpoint=False)
         except apsw.CorruptError as error:
             advice = _OUTDATED.format(_describe(error), self._root / INDEX_FILE)
             raise DamagedIndexError(advice, is_unreadable=is_unreadable_damage(error)) from error
-        is_copy = index.is_copied or evidence.is_live_copy
+        may_lag = copy.includes_index or copy.is_live
         # A crash explains a lag of one commit. A greater one means that the index was rolled back.
-        is_behind = index.commit and not is_copy and evidence.lead < -1
+        is_behind = index.commit and not may_lag and evidence.lead < -1
         rollback = describe_rollback(acknowledged=evidence.end.entry.commit, found=index.commit)
         return PreparedIndex(
+            copy=copy.as_stopped() if index.is_clean else copy,
             end=evidence.end,
-            is_live_copy=evidence.is_live_copy and not index.is_clean,
             rollback=rollback if is_behind else "",
         )
 
@@ -280,9 +285,9 @@ class IndexOpening:
         ):
             raise DamagedIndexError(_ONLY_JOURNAL)
 
-    def _refuse_torn_copy(self, *, is_copied: bool) -> None:
+    def _refuse_torn_copy(self, copy: CopyKind) -> None:
         """Raises DamagedIndexError if the index was copied while it was open, and its pages do not fit together."""
-        if not is_copied or not exists(self._place / INDEX_FILE):
+        if not copy.includes_index or not exists(self._place / INDEX_FILE):
             return
         with self._open() as index:
             try:
@@ -296,13 +301,13 @@ class IndexOpening:
                     advice, is_unreadable=is_unreadable_damage(error)
                 ) from error
 
-    def _inspect(self, *, is_copied: bool, was_open: bool) -> FoundIndex:
+    def _inspect(self, *, was_open: bool) -> FoundIndex:
         """Reads what the index says about its commits, and verifies it if it is small. Damage is part of the result."""
         path = self._place / INDEX_FILE
         damage = ""
         status = find_status(path)
         if status is None or not status.st_size:
-            return FoundIndex(exists=False, is_copied=is_copied, damage="it is missing or empty")
+            return FoundIndex(exists=False, damage="it is missing or empty")
         names = COMMIT_SEQ, JOURNALED, "clean", "layout"
         # If the index cannot be opened, the values of its last checkpoint are the best that is known.
         values = [read_checkpointed_value(path, self._vfs, name) for name in names]
@@ -319,7 +324,6 @@ class IndexOpening:
         read_layout(layout or b"")  # it raises FeatureLevelError
         journaled, synced = map(int, (numbers or b"0 0").split())
         return FoundIndex(
-            is_copied=is_copied,
             is_clean=clean == b"1",
             commit=int(commit or 0),
             journaled=journaled,
@@ -352,7 +356,7 @@ class IndexOpening:
                 # A copy may have taken the index after the journal, which has the notes for the fallbacks.
                 and not self._has_earlier_shards(evidence.end.entry.time_ms + _UNSYNCED_MS)
             ):
-                return PreparedIndex(end=evidence.end, is_live_copy=True)
+                return PreparedIndex(copy=CopyKind.LIVE, end=evidence.end)
             for suffix in "log", "wal":
                 files.unlink(self._place / f"{INDEX_FILE}-{suffix}")
             files.sync_directory(self._place)
@@ -370,13 +374,14 @@ class IndexOpening:
             reason += (
                 ". If the power has failed, the writes of the last second before that may be lost"
             )
-        is_expected = index.is_copied or has_failed  # a failure has been counted already
+        # A failure has been counted already.
+        is_expected = evidence.copy.includes_index or has_failed
         return PreparedIndex(
+            copy=evidence.copy,
             end=evidence.end,
             is_current=not rollback,
             rebuilt_because=reason,
             rollback=rollback,
-            is_live_copy=evidence.is_live_copy,
             is_damage=index.exists and bool(index.damage) and not is_expected,
         )
 
