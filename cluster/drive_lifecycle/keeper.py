@@ -72,7 +72,7 @@ from cluster.engine.os_errors import (
 from cluster.engine.rows.layout_copy import read_layout
 from cluster.engine.running_calls import DiskFaultInjector
 from cluster.standing.drive_notes import adopt_testimony, write_testimony
-from cluster.standing.rule import DriveVerdict, Standing, Testimony
+from cluster.standing.rule import DriveHistory, DriveVerdict, Standing, Testimony
 from cluster.standing.witnesses import Witnesses
 from cluster.state.locations import DriveLocation, DriveUrl
 
@@ -242,23 +242,23 @@ class SlotKeeper:
             if await self._offload(write):
                 witnesses.hear(self.drive_id, testimony)
 
-    def review(self, drive: IndexedDrive) -> None:
-        """Makes the open drive leave service if it is not believed."""
+    def review(self, drive: IndexedDrive) -> bool:
+        """Returns whether the open drive may serve, and makes it leave service if it is not believed."""
+        if drive.state not in ANSWERING:
+            return False
         verdict = self._judge(drive)
-        if verdict is None or drive.state not in ANSWERING:
-            return
+        if verdict is None:
+            return True
         if verdict.lacked is not None:
             drive.check_rollback(verdict.lacked)
-        elif verdict.standing is not Standing.ROLLED_BACK:
+        elif verdict.standing is not Standing.ROLLED_BACK:  # a recorded loss stops it by itself
             drive.health.take_out(DriveState.FAULTY, verdict.explain())
+        return False
 
     def _judge(self, drive: IndexedDrive) -> DriveVerdict | None:
-        """Returns the verdict on the open drive. Its index remembers a rollback that was found in that very copy."""
-        witnesses = self._owner.witnesses
-        if lost := drive.storage.rollback:
-            rolled_back = DriveVerdict(Standing.ROLLED_BACK, lost, is_renewable=True)
-            return witnesses.judge(self.drive_id) or rolled_back
-        return witnesses.judge(self.drive_id, drive.incarnations.find_rollback)
+        """Returns the verdict on the open drive."""
+        history = DriveHistory(drive.storage.rollback, drive.incarnations.find_rollback)
+        return self._owner.witnesses.judge(self.drive_id, history)
 
     def _hear_index(self, drive: IndexedDrive) -> None:
         """Gives the witnesses what the index of the drive shows, which has just been opened."""
@@ -431,8 +431,7 @@ class SlotKeeper:
             async with self._open(self._slot) as drive:
                 self.index_away_since = None
                 self._hear_index(drive)
-                self.review(drive)
-                if drive.state in ANSWERING and not drive.storage.rollback:
+                if self.review(drive):
                     await self._enter_service(drive)
                 await drive.health.out_of_service.wait()
                 await self._leave_service(drive)

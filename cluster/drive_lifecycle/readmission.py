@@ -33,7 +33,7 @@ from cluster.engine.local.file_system.directory_calls import call_for_directorie
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import FoundDirectory
 from cluster.standing.drive_notes import read_testimony
-from cluster.standing.rule import DriveVerdict, Standing
+from cluster.standing.rule import DriveHistory
 from cluster.standing.witnesses import Witnesses
 from cluster.state.directory import StateDirectory
 from cluster.state.locations import DriveLocation, DriveUrl, only_directories
@@ -121,7 +121,7 @@ async def readmit_stopped(
         problem = verdict.explain() if verdict else _find_obstacle(slot, answering)
         if problem is None:
             is_alone = len(plan.slots) == 1
-            mark, problem = _verify(slot, before, witnesses.acknowledged(drive), is_alone=is_alone)
+            mark, problem = _verify(slot, before, witnesses, is_alone=is_alone)
             await marks.put(drive, mark)
         outcome: Outcome = "healthy" if before is None else "readmitted"
         if problem:
@@ -162,21 +162,22 @@ def _probe(root: Path) -> None:
 
 
 def _verify(
-    slot: Slot, mark: FaultMark | None, acknowledged: int, *, is_alone: bool
+    slot: Slot, mark: FaultMark | None, witnesses: Witnesses, *, is_alone: bool
 ) -> tuple[FaultMark | None, str]:
     """Opens a drive with a full index check and closes it. Returns its new mark and the problem found, or "".
 
-    The old `mark` stays if the failure says nothing about the disk. See DriveDirectory for the other arguments.
+    The old `mark` stays if the failure says nothing about the disk. See DriveDirectory for `is_alone`.
     """
     assert isinstance(slot.path, Path)
+    drive = slot.member.drive
     try:
         directory = DriveDirectory(
             slot.path,
-            slot.member.drive,
+            drive,
             FileOps(),
             CHECKSUM_VFS,
             ballast_bytes=0,
-            acknowledged=acknowledged,
+            acknowledged=witnesses.acknowledged(drive),
             check_index=True,
             is_alone=is_alone,
         )
@@ -190,6 +191,5 @@ def _verify(
         return mark, mark.explain()
     directory.close()
     directory.release()
-    if directory.rollback:
-        return None, DriveVerdict(Standing.ROLLED_BACK, directory.rollback).explain()
-    return None, ""
+    verdict = witnesses.judge(drive, DriveHistory(loss=directory.rollback))
+    return None, verdict.explain() if verdict else ""

@@ -81,5 +81,8 @@ class HostedDrive(Drive, Protocol):
         ...
 
     def check_rollback(self, watermark: CommitWatermark) -> None:
-        """Compares the drive's commits with a peer's watermark, and makes the drive FAULTY if it was rolled back."""
+        """Records a loss and stops the drive if its history lacks the watermark of a witness.
+
+        The loss is evidence for the rule in cluster.standing, which decides what becomes of the drive.
+        """
         ...

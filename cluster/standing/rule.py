@@ -2,7 +2,16 @@
 
 A drive is believed if its history contains the newest entry that any witness holds for it. An entry is a watermark, or
 the drive's fate. No history contains an ending, so an ended drive stays out until an operator takes it back. Only
-entries are stored. A verdict is not, because an old copy has the id of the real drive.
+evidence is stored. A verdict is not, because an old copy has the id of the real drive.
+
+`judge` makes every verdict. Some evidence of a rollback passes, so the storage engine records it as a loss in the index
+of that very copy, and stops the drive at once. `judge` gets it as `DriveHistory.loss`, which has four sources:
+
+    the opening    the index lacks a commit that the node knows to be acknowledged    `resume_commits`
+    the journal    the index is behind its journal or its shard files, or was         `IndexOpening.prepare`
+                   rebuilt from a journal that lacks commits
+    a sibling      the index of another drive has seen a later commit of this copy    `SiblingCommits.compare`
+    a peer         the history lacks the watermark in a ping                          `HostedDrive.check_rollback`
 """
 
 import enum
@@ -67,6 +76,16 @@ class Testimony(msgspec.Struct, frozen=True):
 NO_TESTIMONY = Testimony()
 
 
+class DriveHistory(NamedTuple):
+    """What the index of a drive shows about its own commits."""
+
+    loss: str = ""  # describes the acknowledged commits that it is already known to lack
+    find_rollback: Callable[[CommitWatermark], str] = lambda _: ""  # see Incarnations
+
+
+UNOPENED = DriveHistory()
+
+
 class Standing(enum.Enum):
     """Why a drive is not believed."""
 
@@ -103,6 +122,7 @@ _CHOOSE = "Leave only the disks mounted whose history is to go on, and restart t
 _MOUNT = (
     "so it lacks all later changes. If other disks are missing, mount them and restart the node"
 )
+_LATE = "the node has started without this drive, on an outdated layout"
 _ENDINGS = {
     FateCause.GIVEN_UP: f"a forced recovery has given this drive up, {_MOUNT}",
     FateCause.LEFT: f"this drive was retired or replaced, {_MOUNT}",
@@ -142,7 +162,9 @@ def judge(
     drive: DriveId,
     outside: Testimony,
     on_drives: Mapping[DriveId, Testimony],
-    find_rollback: Callable[[CommitWatermark], str] = lambda _: "",
+    history: DriveHistory = UNOPENED,
+    *,
+    is_late: bool = False,
 ) -> DriveVerdict | None:
     """Returns why a drive is not believed, or None if it is.
 
@@ -150,7 +172,8 @@ def judge(
         drive: The drive to judge.
         outside: What the state directory and the spare record hold.
         on_drives: What each drive of the node holds that could be read.
-        find_rollback: Describes what the drive's history lacks of a watermark. Omit it while the drive is closed.
+        history: What the drive's index shows. Omit it while the drive is closed.
+        is_late: Whether the drive's layout supersedes the provisional one with which the node has started.
     """
     for other in on_drives:
         if _are_rivals(drive, other, outside, on_drives):
@@ -162,17 +185,28 @@ def judge(
     newest = merge_fates([outside, *on_drives.values()])
     if cause := newest.find_ending(drive):
         return DriveVerdict(Standing.ENDED, _ENDINGS[cause], cause is FateCause.LOST_COMMITS)
+    if not history.loss:
+        for watermark in _list_watermarks(drive, outside, on_drives, newest):
+            if lost := history.find_rollback(watermark):
+                return DriveVerdict(Standing.ROLLED_BACK, lost, is_renewable=True, lacked=watermark)
+    if is_late:
+        return DriveVerdict(Standing.RIVAL, _LATE)
+    if history.loss:
+        return DriveVerdict(Standing.ROLLED_BACK, history.loss, is_renewable=True)
+    return None
+
+
+def _list_watermarks(
+    drive: DriveId, outside: Testimony, on_drives: Mapping[DriveId, Testimony], newest: Testimony
+) -> list[CommitWatermark]:
+    """Returns the watermarks that a drive's history must contain, given the `newest` fates."""
     # The operator has accepted the loss of what only an ended drive has seen. Its own ending comes with new watermarks.
     witnesses = [
         held
         for other, held in on_drives.items()
         if not newest.find_ending(other) or held.knows_departure(other)
     ]
-    for testimony in (outside, *witnesses):
-        watermark = testimony.watermarks.get(drive)
-        if watermark is not None and (lost := find_rollback(watermark)):
-            return DriveVerdict(Standing.ROLLED_BACK, lost, is_renewable=True, lacked=watermark)
-    return None
+    return [held.watermarks[drive] for held in (outside, *witnesses) if drive in held.watermarks]
 
 
 def _are_rivals(

@@ -4,7 +4,7 @@ The state directory holds the node's ledger, which gains the entries of the driv
 them. Peers are witnesses, too. They send their watermarks with each ping, and endings with the layout.
 """
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from random import Random
 
@@ -20,9 +20,10 @@ from cluster.layout.document import Layout
 from cluster.standing.conversion import OLD_PEERS_FILE, add_converted, convert_state
 from cluster.standing.rule import (
     NO_TESTIMONY,
+    UNOPENED,
+    DriveHistory,
     DriveVerdict,
     FateCause,
-    Standing,
     Testimony,
     have_same_recovery,
     judge,
@@ -35,9 +36,6 @@ from cluster.state.late_writes import StateFile
 from cluster.state.mirror import read_mirrored
 
 WATERMARK_SECONDS = 5.0  # after a commit, every witness stores its watermarks within this time
-_LATE = DriveVerdict(
-    Standing.RIVAL, "the node has started without this drive, on an outdated layout"
-)
 
 
 class _StandingFile(msgspec.Struct, frozen=True):
@@ -102,12 +100,10 @@ class Witnesses:
         held = self.on_drives.get(drive, NO_TESTIMONY)
         self.on_drives[drive] = _add_fates(drive, held, read_endings(drive, layout))
 
-    def judge(
-        self, drive: DriveId, find_rollback: Callable[[CommitWatermark], str] = lambda _: ""
-    ) -> DriveVerdict | None:
+    def judge(self, drive: DriveId, history: DriveHistory = UNOPENED) -> DriveVerdict | None:
         """Returns why a drive is not believed, or None if it is. See `rule.judge`."""
-        verdict = judge(drive, self.ledger, self.on_drives, find_rollback)
-        return verdict or (_LATE if self.provisional and drive in self._late else None)
+        is_late = self.provisional is not None and drive in self._late
+        return judge(drive, self.ledger, self.on_drives, history, is_late=is_late)
 
     def acknowledged(self, drive: DriveId) -> int:
         """Returns the number of the last commit that the ledger holds for a drive, or 0."""

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.drives.drive import CommitWatermark
 from cluster.layout.document import Layout
-from cluster.standing.rule import NO_TESTIMONY, choose_layout
+from cluster.standing.rule import NO_TESTIMONY, DriveHistory, choose_layout
 from cluster.standing.witnesses import Witnesses
 from cluster.topology.changes.forced_recovery import Survivors, plan_recovery
 from tests.support.topology.layouts import make_layout
@@ -26,8 +26,9 @@ class Disk:
     commits: list = attrs.Factory(list)
     writes: set = attrs.Factory(set)
 
-    def find_rollback(self, watermark):
-        return "" if watermark in self.commits else "rolled back"
+    @property
+    def history(self):
+        return DriveHistory(find_rollback=lambda mark: "" if mark in self.commits else "lost")
 
 
 class Machine:
@@ -51,7 +52,7 @@ class Machine:
         for disk in disks:
             witnesses.hear(disk.drive, disk.note)
             witnesses.hear_layout(disk.drive, disk.layout)
-        verdicts = {disk: witnesses.judge(disk.drive, disk.find_rollback) for disk in disks}
+        verdicts = {disk: witnesses.judge(disk.drive, disk.history) for disk in disks}
         if any(verdict and verdict.is_rival for verdict in verdicts.values()):
             return "rivals"
         believed = [disk for disk in disks if verdicts[disk] is None]

@@ -9,6 +9,7 @@ from cluster.drives.drive import CommitWatermark
 from cluster.engine.index.group_commit import describe_rollback
 from cluster.standing import rule
 from cluster.standing.rule import (
+    DriveHistory,
     Fate,
     FateCause,
     Standing,
@@ -84,8 +85,24 @@ def test_the_verdict(outside, on_drives, expected):
     def find_rollback(watermark):
         return describe_rollback(acknowledged=watermark.durable, found=10)
 
-    verdict = judge(A, outside, on_drives, find_rollback)
+    verdict = judge(A, outside, on_drives, DriveHistory(find_rollback=find_rollback))
     assert (verdict and verdict.standing) == expected
+
+
+@pytest.mark.parametrize(
+    ("outside", "is_late", "expected", "is_renewable"),
+    [
+        (holds(), False, ROLLED_BACK, True),
+        (holds(a=11), False, ROLLED_BACK, True),
+        (holds(a=GIVEN_UP), False, ENDED, False),
+        (holds(a=11), True, RIVAL, False),
+    ],
+)
+def test_a_recorded_loss_needs_no_witness(outside, is_late, expected, is_renewable):
+    history = DriveHistory("commits were lost", lambda _: "it lacks the watermark")
+    verdict = judge(A, outside, {}, history, is_late=is_late)
+    assert (verdict.standing, verdict.is_renewable) == (expected, is_renewable)
+    assert verdict.lacked is None
 
 
 def test_merging_keeps_the_newest_entries_in_any_order():

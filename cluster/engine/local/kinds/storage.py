@@ -55,7 +55,7 @@ class DriveStorage(Protocol):
     has_changes: bool  # whether any row holds changes for subscribers
     scrub: bytes | None
     incarnations: bytes | None
-    rollback: str  # describes the loss of acknowledged commits, or is empty
+    rollback: str  # describes a loss of acknowledged commits for cluster.standing, or is empty
     is_out_of_space: bool  # the last batch did not fit
     may_retry: bool  # the last batch failed for a reason that says nothing about the drive
 
