@@ -12,6 +12,7 @@ from cluster.layout.levels import FIFTH_LEVEL
 from cluster.node.running import Node
 from cluster.objects.backup_record import BackupRecord, RunTimes, backup_document
 from cluster.objects.model import Snapshot, SnapshotKind, Snapshots
+from cluster.objects.run_settings import read_run_settings, record_run_settings
 from cluster.objects.snapshots.taking import require_snapshot_level
 from ext.snapshots.operations import describe_snapshot
 from ext.snapshots.taking import take_checked
@@ -83,14 +84,26 @@ async def _note_restore(context: AdminContext, request: api.NoteRestore) -> None
 async def _take_snapshot(context: AdminContext, request: api.TakeCopySnapshot) -> SnapshotInfo:
     store = context.node.store
     now_ms = context.node.core.runtime.wall_ms()
-    wanted = Snapshot(
-        0, request.name, now_ms, SnapshotKind.BACKUP, access_digest=request.access_digest
-    )
+    bucket = await store.get_bucket(request.bucket)
+    wanted = Snapshot(0, request.name, now_ms, SnapshotKind.BACKUP)
     if request.seconds:
         expires_ms = now_ms + 1000 * request.seconds
         wanted = replace(wanted, kind=SnapshotKind.TEMPORARY, expires_ms=expires_ms)
-    bucket = await store.get_bucket(request.bucket)
+    else:
+        require_snapshot_level(store.context)
+        await record_run_settings(store.context.registers, bucket)
     return describe_snapshot(*await take_checked(store.context, bucket, wanted, may_rename=True))
+
+
+async def _get_run_settings(context: AdminContext, request: api.GetRunSettings) -> bytes:
+    store = context.node.store
+    bucket = await store.get_bucket(request.bucket)
+    run = (bucket.snapshots or Snapshots()).find(request.name)
+    if run is not None and run.kind is SnapshotKind.BACKUP:
+        settings = await read_run_settings(store.context.registers, bucket, run.generation)
+        if settings is not None:
+            return settings
+    raise NotFoundError("snapshot", request.name)
 
 
 async def _extend_snapshot(context: AdminContext, request: api.ExtendSnapshot) -> None:
@@ -115,5 +128,6 @@ RUN_OPERATIONS = (
     AdminOperation(api.NoteHeldRun, _note_held),
     AdminOperation(api.NoteRestore, _note_restore),
     AdminOperation(api.TakeCopySnapshot, _take_snapshot),
+    AdminOperation(api.GetRunSettings, _get_run_settings),
     AdminOperation(api.ExtendSnapshot, _extend_snapshot),
 )

@@ -116,7 +116,6 @@ def describe_snapshot(bucket: BucketSummary, snapshot: Snapshot) -> api.Snapshot
         expires_ms=snapshot.expires_ms or None,
         can_undo_rewind=snapshot.rewind is not None,
         has_losses=snapshot.has_losses,
-        access_digest=snapshot.access_digest,
     )
 
 

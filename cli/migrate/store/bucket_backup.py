@@ -16,7 +16,6 @@ from cli.migrate.store.limits import StoreLimits
 from cli.migrate.store.moments import read_one_moment
 from cli.migrate.store.runs import list_runs, name_complete, name_incomplete
 from cli.migrate.store.settings import (
-    digest_access,
     plan_backup_settings,
     without_lifted_denials,
     without_outdated_retention,
@@ -119,9 +118,8 @@ class BucketBackup:
             return f"{NO_PAST} {error}."
         return ""
 
-    async def _keep(self, name: str, access_digest: str = "") -> None:
-        request = TakeCopySnapshot(self._name, name, access_digest=access_digest)
-        self.runs.append(await self._target.call(request))
+    async def _keep(self, name: str) -> None:
+        self.runs.append(await self._target.call(TakeCopySnapshot(self._name, name)))
 
     async def _clear_the_way(self) -> None:
         """Removes the settings that the source no longer has, if they would refuse or alter the copies."""
@@ -174,4 +172,4 @@ class BucketBackup:
         if not bucket.is_suspended:  # it reports if the target cannot be suspended
             await copy_versioning(bucket)
         if is_whole and self._keeps_runs:
-            await self._keep(name_complete(self._number), digest_access(wanted))
+            await self._keep(name_complete(self._number))

@@ -12,6 +12,7 @@ import msgspec
 from cluster.admin.api.backup import (
     BucketOutline,
     GetBucketSettings,
+    GetRunSettings,
     GetStoreDescription,
     ListBucketOutlines,
     StoreDescription,
@@ -69,9 +70,10 @@ class StoreSide:
         """Executes an operation. Raises RemoteError."""
         return await _call(self.server, request)
 
-    async def read_settings(self, bucket: str) -> BucketSettings:
-        """Returns the settings that a bucket has now. Raises RemoteError."""
-        return decode_settings(await self.call(GetBucketSettings(bucket)))
+    async def read_settings(self, bucket: str, run: SnapshotInfo | None = None) -> BucketSettings:
+        """Returns the settings that a bucket had at a run, or has now. Raises RemoteError."""
+        request = GetBucketSettings(bucket) if run is None else GetRunSettings(bucket, run.name)
+        return decode_settings(await self.call(request))
 
 
 async def read_sides(source: RemoteS3, target: RemoteS3) -> tuple[StoreSide, StoreSide]:

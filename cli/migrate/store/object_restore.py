@@ -153,8 +153,8 @@ class ObjectRestore:
         await comparison.visit(note)
         if not (self._planned or comparison.equal):
             raise ConfigError(
-                "nothing was changed, because the backup has no such object there. Check the name, or choose an "
-                "earlier run with --as-of"
+                "nothing was changed, because the backup has no such object there. Check the name, or choose "
+                "another run with --as-of"
             )
         if not self._run.is_dry_run and self._planned.total() > _SHOWN_KEYS:
             print_line("  and more, which --dry-run lists")
@@ -203,7 +203,9 @@ class ObjectRestore:
         await add_all(bucket, self._compare(read_as), self._refuse)
 
     def _refuse(self, addition: Addition) -> str:
-        """Returns why a write must not be made, because no snapshot would keep what it replaces, or ""."""
+        """Returns why a write must not be made, or ""."""
+        if self._may_have_lost(addition):
+            return "The run may have lost the object that this key still has, so it stays. To compare them, add --into."
         if not addition.destroys(self._versioning):
             return ""
         if isinstance(self._before, str):
@@ -212,3 +214,11 @@ class ObjectRestore:
         if not self._is_kept:
             return "The backup has changed since the plan was made, so this key stays. Repeat the command."
         return ""
+
+    def _may_have_lost(self, addition: Addition) -> bool:
+        """Returns whether the store's object is older than a run that has lost versions, and shows another one."""
+        run = self._chosen
+        current = addition.current
+        if run is None or current is None:
+            return False
+        return run.has_losses and current.mtime_ms <= run.created_ms

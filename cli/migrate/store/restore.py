@@ -23,10 +23,10 @@ from cli.migrate.store.limits import StoreLimits
 from cli.migrate.store.moments import read_one_moment
 from cli.migrate.store.runs import find_as_of, find_default, list_runs
 from cli.migrate.store.settings import (
-    digest_access,
+    list_changed_settings,
     list_own_settings,
+    narrow_to_both,
     plan_restored_settings,
-    without_grants,
 )
 from cli.migrate.store.states import (
     BucketState,
@@ -34,6 +34,7 @@ from cli.migrate.store.states import (
     is_copy_of,
     is_from_other_run,
     is_used,
+    lacks_settings,
     restoring_provenance,
     state_of,
 )
@@ -54,8 +55,9 @@ _NO_RUN = (
 )
 _GONE = "The store had deleted this bucket, so it is not restored. Name it to restore it."
 _PARTIAL = (
-    "The first backup of this bucket was interrupted, so it lacks its policy, its other settings and perhaps objects, "
-    "and is not restored. Name the bucket together with --into, and set the new one up yourself."
+    "The first backup of this bucket was interrupted, so this run lacks its policy, its other settings and perhaps "
+    "objects, and is not restored. "
+    "Name the bucket together with --into, and set the new one up yourself."
 )
 _NO_ACCOUNT = (
     "The store does not have the account of this bucket, or only a later one of the same name. Create another bucket, "
@@ -76,12 +78,11 @@ _OTHER_RUN = (
     "that restore, or delete the bucket."
 )
 _LOCKED = "Only the store's bucket has Object Lock, which cannot be turned off."
-_LATER_GRANTS = (
-    "The backup has only the latest policy and ACL of this bucket, which may have been changed after that run, even by "
-    "an intruder. So the restored bucket grants nothing by them, and ignores the public ACLs of objects. Read the "
-    "latest ones in the backup with its root key, and set again what you trust."
+_CHANGED = (
+    "This setting has changed since that run, perhaps by an intruder. The bucket has the settings of the run, but only "
+    "the grants and the default retention that it still had at the last run, and the denials of both. Check them."
 )
-_PAUSED = "These lifecycle rules are the latest ones, and stay disabled. Check them before you enable them."
+_PAUSED = "The lifecycle rules stay disabled, as they could delete old objects at once. Check them, and enable them."
 _LOSSES = (
     "This run has lost objects, which were given up in the backup. A later run has those that the "
     "store still had then."
@@ -95,7 +96,7 @@ class Restore:
     Attributes:
         chosen: The run of each bucket to restore, or None for what the backup has now.
         is_whole: The identities and the quotas of accounts are restored, too.
-        is_earlier: The operator has asked for an earlier time, so the latest lifecycle rules may be unwanted.
+        is_earlier: The operator has asked for an earlier time, so the lifecycle rules stay disabled.
         accepts_loss: A bucket is opened although some of its objects could not be copied.
     """
 
@@ -156,7 +157,7 @@ class Restore:
         if not is_restorable(present, original):
             is_done = present is not None and is_copy_of(present, original)
             self._report(name, _DONE if is_done else _TAKEN, is_loss=not is_done)
-        elif state_of(original) is BucketState.PARTIAL:
+        elif lacks_settings(await self._backup.read_settings(name, self.chosen[name])):
             self._report(name, _PARTIAL)
         elif not (self.is_whole or original.owner_id in self._store.description.owner_ids):
             self._report(name, _NO_ACCOUNT)
@@ -207,7 +208,9 @@ class Restore:
 
     async def _open(self, limits: StoreLimits, name: str) -> None:
         original = self._backup.buckets[name]
-        settings = await self._backup.read_settings(name)
+        then = await self._backup.read_settings(name, self.chosen[name])
+        latest = await self._backup.read_settings(name)
+        settings = narrow_to_both(then, latest)
         wanted = plan_restored_settings(original, settings, resumes_rules=not self.is_earlier)
         actual = await self._store.read_settings(name)
         if own := list_own_settings(actual, wanted):
@@ -217,10 +220,8 @@ class Restore:
         if actual.lock.enabled and not wanted.lock.enabled:
             self._report(name, _LOCKED)
             wanted = replace(wanted, lock=actual.lock)
-        chosen = self.chosen[name]
-        if chosen is not None and chosen.access_digest != digest_access(settings):
-            wanted = without_grants(wanted)
-            self._report(name, _LATER_GRANTS, is_loss=False)
+        for subject in list_changed_settings(then, latest):
+            self._report(name, _CHANGED, is_loss=False, subject=subject)
         if self.is_earlier and wanted.lifecycle:
             self._report(name, _PAUSED, is_loss=False)
         if original.quota_bytes or original.quota_objects:

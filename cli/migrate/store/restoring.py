@@ -16,7 +16,7 @@ from cli.migrate.report import MigrationReport
 from cli.migrate.run import StoreCopy, copy_between_stores, run_migration, status_for_remote
 from cli.migrate.server import ServerSource
 from cli.migrate.store.backup import is_backup
-from cli.migrate.store.client import read_sides
+from cli.migrate.store.client import StoreSide, read_sides
 from cli.migrate.store.object_restore import ObjectRestore, RestoreOptions
 from cli.migrate.store.restore import Restore, is_restorable, plan_whole_restore
 from cli.migrate.store.runs import (
@@ -29,8 +29,9 @@ from cli.migrate.store.runs import (
     list_runs,
 )
 from cli.migrate.store.states import state_of
-from cli.output.console import paragraph, table
+from cli.output.console import paragraph, print_warning, table
 from cli.output.text import format_time
+from cluster.admin.api.healing import GetRepairStatus
 from cluster.admin.api.snapshots import SnapshotInfo
 from cluster.base.errors import ConfigError
 from s3.remote import RemoteError, RemoteS3
@@ -115,6 +116,7 @@ async def _plan(
     original = backup.buckets.get(name)
     if original is None or not state_of(original).is_in_backup:
         raise ConfigError(f"the backup has no bucket {name}")
+    await _warn_of_damage(backup, name)
     chosen = _choose_run(list_runs(await backup.list_snapshots(name)), options)
     if options.into is None and is_restorable(store.buckets.get(name), original):
         if options.selection.prefix:
@@ -142,6 +144,15 @@ async def _plan(
     objects = ObjectRestore(run, backup, store, name, chosen, options)
     await objects.plan()
     return objects
+
+
+async def _warn_of_damage(backup: StoreSide, bucket: str) -> None:
+    repairs = await backup.call(GetRepairStatus())
+    if any(lost.bucket == bucket for lost in (*repairs.lost, *repairs.lost_keys)):
+        print_warning(
+            "The backup cannot read some objects of this bucket, so even a run that was complete may lack them. "
+            "`storectl heal status` names them there."
+        )
 
 
 def _choose_run(runs: Sequence[SnapshotInfo], options: RestoreOptions) -> SnapshotInfo | None:

@@ -1,10 +1,8 @@
 """Decides which settings a bucket gets in a backup, and when it is restored. There is no I/O here."""
 
-import hashlib
 import json
 
-import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from cli.migrate.provenance import Provenance
 from cli.migrate.store.states import backup_provenance, list_paused_rules
@@ -12,9 +10,12 @@ from cluster.admin.api.backup import BucketOutline
 from ext.backup.settings import portable_part
 from s3.buckets.history import history_for_copy, with_history
 from s3.buckets.lifecycle import LifecycleRule
+from s3.buckets.ownership import ENFORCED
 from s3.buckets.provenance import PROVENANCE_SETTING, StoredProvenance
-from s3.buckets.settings import BucketSettings
+from s3.buckets.settings import BucketSettings, PublicBlock
 from s3.objects.lock import LockDefaults
+
+type _Statement = dict[str, object]
 
 # The fields of BucketSettings that an operator can set, besides `lock`, and their names for people.
 _SETTABLE = {
@@ -48,7 +49,7 @@ def plan_restored_settings(
     backup: BucketOutline, settings: BucketSettings, *, resumes_rules: bool
 ) -> BucketSettings:
     """Returns the settings that open a restored bucket. `resumes_rules` enables the lifecycle rules again."""
-    paused = list_paused_rules(backup) if resumes_rules else set()
+    paused = list_paused_rules(settings) if resumes_rules else set()
     lifecycle = tuple(
         replace(rule, enabled=rule.enabled or number in paused)
         for number, rule in enumerate(settings.lifecycle)
@@ -57,18 +58,41 @@ def plan_restored_settings(
     return with_provenance(restored, Provenance(backup.created_ms))
 
 
-def digest_access(settings: BucketSettings) -> str:
-    """Identifies the settings by which a bucket grants access."""
-    access = settings.policy, settings.policy_ids, settings.acl, settings.ownership, settings.block
-    return hashlib.sha256(msgspec.msgpack.encode(access)).hexdigest()[:32]
+def narrow_to_both(then: BucketSettings, latest: BucketSettings) -> BucketSettings:
+    """Returns the settings of a run, changed to grant and to lock only what the latest ones do, too.
+
+    Either may be wrong: an intruder may have made the later change, or an operator may have revoked something by it.
+    """
+    blocks = zip(astuple(then.block), astuple(latest.block), strict=True)
+    return replace(
+        then,
+        policy=_intersect_policies(then.policy, latest.policy),
+        policy_ids=tuple((dict(then.policy_ids) | dict(latest.policy_ids)).items()),
+        acl=then.acl if then.acl == latest.acl else None,
+        ownership=ENFORCED if latest.ownership == ENFORCED else then.ownership,
+        block=PublicBlock(*map(any, blocks)),
+        has_block=then.has_block or latest.has_block,
+        lock=then.lock if then.lock == latest.lock else LockDefaults(enabled=latest.lock.enabled),
+    )
 
 
-def without_grants(settings: BucketSettings) -> BucketSettings:
-    """Returns settings that grant nothing, and under which the public ACLs of objects have no effect. Denials stay."""
-    denials = _denials_of(settings.policy)
-    policy = json.dumps(json.loads(settings.policy) | {"Statement": denials}) if denials else ""
-    block = replace(settings.block, ignore_acls=True)
-    return replace(settings, acl=None, policy=policy, block=block, has_block=True)
+def _intersect_policies(then: str, latest: str) -> str:
+    """Returns a policy with the Allow statements that both have, and the Deny statements that either has."""
+    if then == latest:
+        return then
+    old = _statements_of(then)
+    new = _statements_of(latest)
+    statements = [entry for entry in old if entry in new or _is_denial(entry)]
+    statements += [entry for entry in new if entry not in old and _is_denial(entry)]
+    if not statements:
+        return ""
+    return json.dumps(json.loads(then or latest) | {"Statement": statements})
+
+
+def list_changed_settings(then: BucketSettings, latest: BucketSettings) -> list[str]:
+    """Names the settings that differ between two runs, for people."""
+    names = _SETTABLE | {"lock": "object lock"}
+    return [name for field, name in names.items() if getattr(then, field) != getattr(latest, field)]
 
 
 def with_provenance(settings: BucketSettings, provenance: Provenance) -> BucketSettings:
@@ -108,11 +132,17 @@ def without_lifted_denials(actual: BucketSettings, wanted: BucketSettings) -> Bu
     return replace(actual, policy=wanted.policy, policy_ids=wanted.policy_ids)
 
 
-def _denials_of(policy: str) -> list[object]:
+def _denials_of(policy: str) -> list[_Statement]:
+    return list(filter(_is_denial, _statements_of(policy)))
+
+
+def _statements_of(policy: str) -> list[_Statement]:
     statements = json.loads(policy or "{}").get("Statement", [])
-    if isinstance(statements, dict):
-        statements = [statements]
-    return [statement for statement in statements if statement.get("Effect") == "Deny"]
+    return [statements] if isinstance(statements, dict) else list(statements)
+
+
+def _is_denial(statement: _Statement) -> bool:
+    return statement.get("Effect") == "Deny"
 
 
 def _without_transitions(rule: LifecycleRule) -> LifecycleRule:

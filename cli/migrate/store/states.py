@@ -14,7 +14,8 @@ from collections.abc import Collection, Mapping
 
 from cli.migrate.provenance import Provenance
 from cluster.admin.api.backup import BucketOutline
-from s3.buckets.provenance import BACKUP, CLOSED
+from s3.buckets.provenance import BACKUP, CLOSED, PROVENANCE_SETTING
+from s3.buckets.settings import BucketSettings
 
 _PARTIAL = "partial"
 _GONE = "gone"
@@ -48,6 +49,16 @@ def state_of(bucket: BucketOutline) -> BucketState:
 
 def _provenance_of(bucket: BucketOutline) -> Provenance:
     return Provenance.parse(bucket.provenance) or Provenance()
+
+
+def _provenance_within(settings: BucketSettings) -> Provenance:
+    stored = PROVENANCE_SETTING.within(settings)
+    return Provenance.parse("" if stored is None else stored.text) or Provenance()
+
+
+def lacks_settings(backup: BucketSettings) -> bool:
+    """Returns whether these are the settings of a bucket in the state PARTIAL."""
+    return _PARTIAL in _provenance_within(backup).settings
 
 
 def is_copy_of(copy: BucketOutline, original: BucketOutline) -> bool:
@@ -84,9 +95,9 @@ def backup_provenance(created_ms: int, paused_rules: Collection[int]) -> Provena
     return Provenance(created_ms, {BACKUP: f"{bits:x}", CLOSED: "1"})
 
 
-def list_paused_rules(backup: BucketOutline) -> set[int]:
+def list_paused_rules(backup: BucketSettings) -> set[int]:
     """Returns the numbers of the lifecycle rules that were enabled in the original."""
-    text = _provenance_of(backup).settings.get(BACKUP, "")
+    text = _provenance_within(backup).settings.get(BACKUP, "")
     bits = int(text, 16) if re.fullmatch("[0-9a-f]+", text) else 0
     return {number for number in range(bits.bit_length()) if bits >> number & 1}
 

@@ -124,6 +124,15 @@ class GetBucketSettings(AdminRequest[bytes], frozen=True):
     bucket: Name
 
 
+class GetRunSettings(AdminRequest[bytes], frozen=True):
+    """Like GetBucketSettings, for the settings that a bucket of this backup had at one of its runs."""
+
+    route = "GET /backup/run/settings"
+    audience = "root"
+    bucket: Name
+    name: Name
+
+
 class ImportBucketSettings(AdminRequest[None], frozen=True):
     """Replaces the settings of a bucket, except for its owner, and its connections to other systems.
 
@@ -212,8 +221,7 @@ class NoteRestore(AdminRequest[None], frozen=True):
 class TakeCopySnapshot(AdminRequest[SnapshotInfo], frozen=True):
     """Takes the snapshot that keeps a run of a backup, or with `seconds` a temporary one.
 
-    A name that is taken gets a suffix. `access_digest` stays with the snapshot, so that a restore can tell whether the
-    bucket's policy, ACL or block of public access have changed since.
+    A name that is taken gets a suffix.
     """
 
     route = "POST /backup/snapshot/take"
@@ -221,7 +229,6 @@ class TakeCopySnapshot(AdminRequest[SnapshotInfo], frozen=True):
     bucket: Name
     name: Name
     seconds: _Seconds = 0
-    access_digest: Annotated[str, msgspec.Meta(max_length=64)] = ""
 
 
 class ExtendSnapshot(AdminRequest[None], frozen=True):

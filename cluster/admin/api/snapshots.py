@@ -20,7 +20,6 @@ class SnapshotInfo(AdminResponse, frozen=True, kw_only=True):
     expires_ms: int | None = None  # of a temporary one
     can_undo_rewind: bool = False  # it was taken before a rewind
     has_losses: bool = False  # an operator has given up lost data that it may have shown
-    access_digest: str = ""  # see TakeCopySnapshot
 
 
 class SnapshotSchedule(AdminResponse, frozen=True, forbid_unknown_fields=True):

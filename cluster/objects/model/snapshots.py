@@ -35,9 +35,6 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     expires_ms: int = 0  # of a temporary one
     rewind: Rewind | None = None  # which began after it
     has_losses: bool = False  # an operator has given up lost data that it may have shown
-    access_digest: str = (
-        ""  # of a complete run: identifies the settings that granted access to its original
-    )
 
 
 class Schedule(msgspec.Struct, frozen=True, array_like=True):

@@ -126,11 +126,58 @@ def test_a_bucket_from_an_earlier_run_is_not_opened_by_later_grants(stores):
         report = restore(backup, store, "data", f"--run={run}")
         assert read_objects(s3, "data") == ORIGINAL
         anonymous = httpx2.get(f"{store.endpoint}/data/other").status_code
-        return "grants nothing" in report, anonymous, outcome(store, stranger, "data")
+        return "has changed since that run" in report, anonymous, outcome(store, stranger, "data")
 
     assert restore_bucket("run-2") == (False, 200, "allowed")
     assert restore_bucket("run-1") == (True, 403, "AccessDenied")
     assert json.loads(s3.get_bucket_policy(**DATA)["Policy"])["Statement"] == [denial]
+
+
+@pytest.mark.long
+def test_a_restored_bucket_has_its_old_denials_but_no_revoked_grant_or_later_retention(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+    stranger = add_application(store, "stranger", "lab")
+    at = {"Principal": "*", "Resource": "arn:aws:s3:::data/other"}
+    denial = {"Effect": "Deny", "Action": "s3:GetObject", **at}
+    named = {"Principal": {"AWS": "arn:aws:iam::lab:root"}, "Resource": "arn:aws:s3:::data"}
+    grant = {"Effect": "Allow", "Action": "s3:ListBucket", **named}
+    copy_store(store, backup)
+    s3.delete_object(**DATA, Key="other")
+    s3.put_bucket_policy(**DATA, Policy=json.dumps({"Statement": [denial, grant]}))
+    s3.put_bucket_tagging(**DATA, Tagging={"TagSet": [{"Key": "team", "Value": "a"}]})
+    copy_store(store, backup)
+    write(s3, dict.fromkeys(ORIGINAL))
+    s3.delete_bucket(**DATA)
+    s3.create_bucket(**DATA, ObjectLockEnabledForBucket=True)
+    rule = {"DefaultRetention": {"Mode": "COMPLIANCE", "Years": 50}}
+    lock = {"ObjectLockEnabled": "Enabled"}
+    s3.put_object_lock_configuration(**DATA, ObjectLockConfiguration=lock | {"Rule": rule})
+    copy_store(store, backup, "--accept-source")
+    s3.delete_bucket(**DATA)
+
+    restore(backup, store, "data", "--run=run-3")
+    assert json.loads(s3.get_bucket_policy(**DATA)["Policy"])["Statement"] == [denial]
+    assert outcome(store, stranger, "data") == "AccessDenied"
+    assert s3.get_object_lock_configuration(**DATA)["ObjectLockConfiguration"] == lock
+    assert s3.get_bucket_tagging(**DATA)["TagSet"] == [{"Key": "team", "Value": "a"}]
+
+
+@pytest.mark.long
+def test_a_run_that_has_lost_a_version_does_not_cover_it_with_an_older_one(stores):
+    store, backup, s3 = stores.store, stores.backup, stores.s3
+    s3.put_bucket_versioning(**DATA, VersioningConfiguration={"Status": "Enabled"})
+    good = noise(200_000)
+    version = s3.put_object(**DATA, Key="other", Body=good)["VersionId"]
+    copy_store(store, backup)
+    for _, _, path in list_shards(backup.drive(1)):
+        if path.stat().st_size > len(good):
+            path.write_bytes(bytes(path.stat().st_size))
+    assert backup.storectl("scrub", "start", "--wait").returncode == 1
+    assert "cannot read some objects" in restore(backup, store, "data", "--dry-run")
+    give_up = "heal", "give-up", "data", "other", f"--version-id={version}", "--yes"
+    backup.storectl(*give_up).check_returncode()
+    assert "may have lost the object" in restore(backup, store, "data", status=1)
+    assert read_objects(s3, "data")["other"] == good
 
 
 @pytest.mark.long

@@ -11,12 +11,10 @@ import pytest
 from cli.client import send_request
 from cli.output.text import format_time
 from cluster.admin.api import buckets, iam
-from cluster.admin.api.backup import ListBucketOutlines
 from tests.e2e.migrate.whole_store import (
     WHOLE,
     History,
     add_application,
-    as_owner,
     changes_of,
     copy_store,
     kill_when,
@@ -47,15 +45,8 @@ def kill_at_random(store, backup, rng):
         command.wait()
 
 
-def allow_public_access(node):
-    """Lifts the block that a bucket gets if its grants have changed since the run, because it hides public ACLs."""
-    for outline in send_request(node.state, ListBucketOutlines()):
-        with closing(as_owner(node, outline.owner_id.partition(":")[0])) as s3:
-            s3.delete_public_access_block(Bucket=outline.bucket)
-
-
 def read_keys(node):
-    """Returns the versions of all buckets with their ACLs. Settings and identities have no past."""
+    """Returns the versions of all buckets with their ACLs. Identities have no past, and grants may be narrowed."""
     state = read_store(node, [])
     names = [row["bucket"] for row in state["ListAllBuckets"]]
     return {name: (state[name]["keys"], state[name]["acls"][1:]) for name in names}
@@ -81,7 +72,6 @@ def test_a_restored_backup_equals_the_original(tmp_path, seed):
         for number, (moment, keys) in enumerate(moments.items()):
             with new_store(tmp_path / str(number)) as earlier:
                 restore(backup, earlier, f"--as-of={moment}Z")
-                allow_public_access(earlier)
                 assert read_keys(earlier) == keys
         original = read_store(store, history.pairs)
         restore(backup, new)
