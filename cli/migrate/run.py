@@ -208,7 +208,7 @@ async def _watch(
             await copy()
         except RemoteError as error:
             problem = str(error).rstrip(".")
-            advice = _RENEW if error.status else _RESUME
+            advice = _RENEW if error.status and error.is_general else _RESUME
             interruption = Interruption(
                 f"{problem}. {advice}", status_for_remote(error), has_begun=True
             )

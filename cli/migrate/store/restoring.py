@@ -148,7 +148,8 @@ async def _plan(
 
 async def _warn_of_damage(backup: StoreSide, bucket: str) -> None:
     repairs = await backup.call(GetRepairStatus())
-    if any(lost.bucket == bucket for lost in (*repairs.lost, *repairs.lost_keys)):
+    damaged = {lost.bucket for lost in repairs.lost} | {lost.bucket for lost in repairs.lost_keys}
+    if bucket in damaged:
         print_warning(
             "The backup cannot read some objects of this bucket, so even a run that was complete may lack them. "
             "`storectl heal status` names them there."
