@@ -1,8 +1,9 @@
 """Orders drives by network distance: local drives first, and then by the round-trip time to their nodes."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
+from cluster.base.ids import DriveId
 from cluster.drives.drive import Drive
 
 _FINEST_SECONDS = 0.001  # smaller differences, as within a data center, are noise
@@ -46,6 +47,13 @@ def order_by_distance(drives: Sequence[Drive], among: Sequence[int]) -> Sequence
         if drives[index].cost:
             return sorted(among, key=lambda index: distance_rank(drives[index].cost))
     return among
+
+
+def put_last(
+    drives: Sequence[Drive], order: Sequence[int], avoided: Collection[DriveId]
+) -> Sequence[int]:
+    """Returns the indexes in `order`, with those of the `avoided` drives moved to the end."""
+    return sorted(order, key=lambda index: drives[index].drive_id in avoided)
 
 
 def order_by_node(drives: Sequence[Drive], among: Sequence[int]) -> Sequence[int]:

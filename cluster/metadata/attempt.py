@@ -8,17 +8,17 @@ its place as soon as it answers one in time, so no write has to wait in order to
 Every write passes through here, so the drives that have promised or accepted are plain bitmaps of their indexes.
 """
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 
 import trio
 from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
-from cluster.base.ids import RowKey
-from cluster.drives.distance import order_by_distance
+from cluster.base.ids import DriveId, RowKey
+from cluster.drives.distance import order_by_distance, put_last
+from cluster.drives.slow_drives import Access, SlowDrives
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.members import Members
-from cluster.metadata.queries import OvertakenDrives
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import (
     Accept,
@@ -60,10 +60,10 @@ class EarlyPrepare:
     """
 
     def __init__(
-        self, members: Members, timer: RoundTimer, overtaken: OvertakenDrives, message: Prepare
+        self, members: Members, timer: RoundTimer, slow_drives: SlowDrives, message: Prepare
     ) -> None:
         self.members = members
-        self._overtaken = overtaken
+        self._slow_drives = slow_drives
         self.message = message
         self.sent_at = trio.current_time()
         self.answers: list[tuple[int, Reply]] = []
@@ -76,8 +76,9 @@ class EarlyPrepare:
         self._is_fenced = False  # a drive has refused the epoch of the bucket
         self._is_awaited = False  # a task is in `wait_promised`
         self._overdue = 0  # the bitmap of the drives that had not replied at the time of the hedge
-        self.compared = overtaken.list_compared(members)
-        first, self.unasked = _choose_voters(members, overtaken, self.compared)
+        avoided = slow_drives.find(Access.VOTE, self.sent_at)
+        self.compared = members.list_compared(avoided)
+        first, self.unasked = _choose_voters(members, avoided, self.compared)
         for index in first:
             self.round.ask(index, message)
 
@@ -92,7 +93,9 @@ class EarlyPrepare:
             self.round.on_hedge = None
             self.round.reopen()
             if self._overdue:
-                _note_overtaken(self._overtaken, self.members, self._overdue & self.round.expected)
+                _note_overtaken(
+                    self._slow_drives, self.members, self._overdue & self.round.expected
+                )
         return not self._is_fenced and self.members.electorate.read.is_met(self._promised)
 
     def _needs_slow_drives(self) -> bool:
@@ -144,7 +147,7 @@ class Attempt:
         proposer: Proposer,
         members: Members,
         timer: RoundTimer,
-        overtaken: OvertakenDrives,
+        slow_drives: SlowDrives,
         *,
         row: RowKey,
         fetch_bodies: FetchBodies,
@@ -153,13 +156,13 @@ class Attempt:
         """Prepares an attempt on the register `row`.
 
         `fetch_bodies` returns all body rows of a state, for a drive that lacks some, or None if they cannot be read.
-        With `early`, the attempt continues that PREPARE instead of sending its own. It asks the drives in `overtaken`
-        last, and keeps that set up to date.
+        With `early`, the attempt continues that PREPARE instead of sending its own. It asks slow voters last, and
+        keeps their entries in `slow_drives` up to date.
         """
         self._proposer = proposer
         self._members = members
         self._timer = timer
-        self._overtaken = overtaken
+        self._slow_drives = slow_drives
         self._row = row
         self._fetch_bodies = fetch_bodies
         self._early = early
@@ -201,7 +204,8 @@ class Attempt:
         members = self._members
         # If an earlier attempt sent an ACCEPT, it may have taken effect, so this attempt must not be cancelled.
         self._round.shielded = self._proposer.first_accept is not None
-        compared = self._early.compared if self._early else self._overtaken.list_compared(members)
+        avoided = () if self._early else self._slow_drives.find(Access.VOTE)
+        compared = self._early.compared if self._early else members.list_compared(avoided)
         awaited = 0
         if compared:
             awaited = PositionSet.of(compared).bitmap
@@ -210,7 +214,7 @@ class Attempt:
         self._prepare = message
         self._round.on_hedge = self._hedge
         if self._early is None:
-            first, others = _choose_voters(members, self._overtaken, compared)
+            first, others = _choose_voters(members, avoided, compared)
             if self._proposer.tries == 1:
                 self._unasked = others
             else:
@@ -231,18 +235,23 @@ class Attempt:
             raise
         assert self._result is not None
         if self._sent_accept is not None and isinstance(self._result, Committed | Declined):
-            if self._overtaken:
-                self._restore_acceptors(hedge_seconds)
+            if self._slow_drives.entries[Access.VOTE]:
+                self._review_acceptors(hedge_seconds)
             self._send_learn(self._sent_accept, straggler_seconds)
         else:
             self._round.close()
         return self._result
 
-    def _restore_acceptors(self, seconds: float) -> None:
-        """Stops avoiding the drives that have accepted, and those that do so within `seconds` from now."""
-        self._timely_until = trio.current_time() + seconds
-        for index in PositionSet(self._proposer.accepted):
-            self._overtaken.discard(self._members.drives[index].drive_id)
+    def _review_acceptors(self, seconds: float) -> None:
+        """Treats the ACCEPT as the trial of the avoided drives. One fails it, unless it accepts within `seconds`."""
+        now = trio.current_time()
+        self._timely_until = now + seconds
+        slow_drives = self._slow_drives
+        accepted = self._members.list_ids(PositionSet(self._proposer.accepted))
+        slow_drives.note_timely(Access.VOTE, accepted, now)
+        avoided = slow_drives.find(Access.VOTE, now)
+        late = [drive.drive_id for drive in self._members.drives if drive.drive_id in avoided]
+        slow_drives.note_slow(Access.VOTE, late, now)
 
     def _needs_slow_drives(self) -> bool:
         """Returns whether to keep waiting after the deadline, because a new attempt would need the same slow drives."""
@@ -325,7 +334,7 @@ class Attempt:
     def _follow(self, step: Step) -> None:
         """Carries out a step of the proposer: sends its ACCEPT to all drives, or records the result of the attempt."""
         if self._overdue:
-            _note_overtaken(self._overtaken, self._members, self._overdue & self._round.expected)
+            _note_overtaken(self._slow_drives, self._members, self._overdue & self._round.expected)
             self._overdue = 0
         if isinstance(step, Send):
             assert isinstance(step.message, Accept)
@@ -342,7 +351,8 @@ class Attempt:
             if isinstance(reply, Accepted):
                 self._proposer.add_late_acceptance(index)
                 if self._timely_until is not None and trio.current_time() < self._timely_until:
-                    self._overtaken.discard(self._members.drives[index].drive_id)
+                    drive = self._members.drives[index].drive_id
+                    self._slow_drives.note_timely(Access.VOTE, [drive], trio.current_time())
             return True
         if isinstance(reply, NeedBodies) and self._sent_accept is not None:
             self._lacking_bodies.append(index)
@@ -408,17 +418,18 @@ class Attempt:
 
 
 def _choose_voters(
-    members: Members, overtaken: OvertakenDrives, compared: Sequence[int]
+    members: Members, avoided: Collection[DriveId], compared: Sequence[int]
 ) -> tuple[Sequence[int], Sequence[int]]:
     """Returns the voters that get a PREPARE at once, which are the nearest quorum or all `compared`, and the others."""
-    voters = overtaken.put_last(members.drives, order_by_distance(members.drives, members.readers))
+    voters: Sequence[int] = order_by_distance(members.drives, members.readers)
+    if avoided:
+        voters = put_last(members.drives, voters, avoided)
     if compared:
         voters = sorted(voters, key=lambda index: index not in compared)
     count = max(members.electorate.read.needed, len(compared))
     return voters[:count], voters[count:]
 
 
-def _note_overtaken(overtaken: OvertakenDrives, members: Members, drives: int) -> None:
+def _note_overtaken(slow_drives: SlowDrives, members: Members, drives: int) -> None:
     """Makes later writes avoid the drives of a bitmap, because a PREPARE has ended without their replies."""
-    for index in PositionSet(drives):
-        overtaken.add(members.drives[index].drive_id)
+    slow_drives.note_slow(Access.VOTE, members.list_ids(PositionSet(drives)), trio.current_time())

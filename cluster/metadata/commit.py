@@ -23,10 +23,10 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.base.runtime import Runtime
+from cluster.drives.slow_drives import SlowDrives
 from cluster.layout.position_set import PositionSet
 from cluster.metadata.attempt import Attempt, EarlyPrepare
 from cluster.metadata.members import Members
-from cluster.metadata.queries import OvertakenDrives
 from cluster.metadata.rounds import RoundTimer
 from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.mutations import CompleteUpload, Mutation, PutVersion, Refused
@@ -84,7 +84,7 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
     """Runs the write operations of a RegisterClient."""
 
     timer: RoundTimer
-    overtaken: OvertakenDrives
+    slow_drives: SlowDrives
     clock: HybridClock
     runtime: Runtime
     settings: RegisterSettings
@@ -122,7 +122,7 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
                 proposer,
                 members if early is None else early.members,
                 self.timer,
-                self.overtaken,
+                self.slow_drives,
                 row=operation.row,
                 fetch_bodies=lambda state: read_bodies(state, operation.bodies),
                 early=early,

@@ -1,6 +1,6 @@
 """Asks the drives of many partitions at once, so that each partition has a read quorum and no drive is asked twice."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 
 import attrs
@@ -8,12 +8,13 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId, PartitionId, RowKey
-from cluster.drives.distance import order_by_distance
+from cluster.drives.distance import order_by_distance, put_last
 from cluster.drives.drive import Drive
+from cluster.drives.slow_drives import Access, SlowDrives
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.layout.quorum import Group
 from cluster.metadata.members import Members
-from cluster.metadata.queries import OvertakenDrives, Refusals
+from cluster.metadata.queries import Refusals
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.counts import DriveCounts
 from cluster.register.messages import Page, Reply, Request, Scan, ScanUploads
@@ -84,12 +85,12 @@ class Cover:
                 voted.setdefault(index, []).append(partition)
         return voted
 
-    def list_compared(self, overtaken: OvertakenDrives) -> Sequence[int]:
-        """Returns the indexes of the drives that any partition compares. See OvertakenDrives.list_compared."""
+    def list_compared(self, avoided: Collection[DriveId]) -> Sequence[int]:
+        """Returns the indexes of the drives that any partition compares. See Members.list_compared."""
         compared = {
             self._indexes[members.drives[index].drive_id]
             for members in self.partitions.values()
-            for index in overtaken.list_compared(members)
+            for index in members.list_compared(avoided)
         }
         return sorted(compared)
 
@@ -127,9 +128,9 @@ class CoverQuery:
     """
 
     def __init__(
-        self, cover: Cover, ask: AskCover, timer: RoundTimer, overtaken: OvertakenDrives
+        self, cover: Cover, ask: AskCover, timer: RoundTimer, slow_drives: SlowDrives
     ) -> None:
-        """Prepares the query. `ask` builds its requests, and the drives in `overtaken` are asked last."""
+        """Prepares the query. `ask` builds its requests, and `slow_drives` says which drives to ask last."""
         self.cover = cover
         self.refusals = Refusals(cover.epoch)
         self.pages: dict[int, Page] = {}
@@ -138,9 +139,10 @@ class CoverQuery:
         # Equal requests to one node are sent only once.
         self._requests: dict[tuple[int, bool], Request] = {}
         nearest = order_by_distance(cover.drives, list(cover.voted))
-        self._unasked = list(overtaken.put_last(cover.drives, nearest))
-        self._overtaken = overtaken
-        self._compared = cover.list_compared(overtaken)
+        avoided = slow_drives.find(Access.SCAN)
+        self._unasked = list(put_last(cover.drives, nearest, avoided) if avoided else nearest)
+        self._slow_drives = slow_drives
+        self._compared = cover.list_compared(avoided)
         self._late = NO_POSITIONS  # the drives that had not replied at the time of the hedge
         # How many more replies each partition needs. Those that have their quorum are removed.
         self._lacking_replies = {
@@ -166,13 +168,20 @@ class CoverQuery:
             await self._round.wait(round_seconds, self._needs_slow_drives)
         # Later queries avoid the drives that the hedge has overtaken, unless the hedge was slow as well.
         if self._late and trio.current_time() < self._round.hedge_at + hedge_seconds:
-            for index in self._late & PositionSet(self._round.expected):
-                self._overtaken.add(self.cover.drives[index].drive_id)
+            self._note_slow(self._late & PositionSet(self._round.expected))
         if self._compared and self.has_quorum and not self.refusals.is_final:
             grace_seconds = max(grace_seconds, trio.current_time() - begun)
-            for index in await self._round.wait_for_rest(self._compared, grace_seconds):
-                self._overtaken.add(self.cover.drives[index].drive_id)
+            if late := await self._round.wait_for_rest(self._compared, grace_seconds):
+                self._note_slow(late)
         self._round.close()
+        if self._slow_drives.entries[Access.SCAN]:
+            answered = [self.cover.drives[index].drive_id for index in (*self.pages, *self.counts)]
+            self._slow_drives.note_timely(Access.SCAN, answered, trio.current_time())
+
+    def _note_slow(self, indexes: Iterable[int]) -> None:
+        """Makes later scans avoid the drives with these indexes."""
+        drives = [self.cover.drives[index].drive_id for index in indexes]
+        self._slow_drives.note_slow(Access.SCAN, drives, trio.current_time())
 
     @property
     def has_quorum(self) -> bool:

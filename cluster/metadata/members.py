@@ -1,12 +1,12 @@
 """The drives of a partition under one layout, with their votes and their capacity for new records."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from operator import attrgetter
 
 import attrs
 
 from cluster.base.errors import StorageFullError
-from cluster.base.ids import PartitionId
+from cluster.base.ids import DriveId, PartitionId
 from cluster.drives.drive import FULL, VOTING, Drive, DriveState
 from cluster.layout.position_set import PositionSet
 from cluster.layout.quorum import Electorate
@@ -43,6 +43,21 @@ class Members:
         """Whether reads and PREPAREs go to all healthy voters, because a quorum is only one or two (ADR 109)."""
         read = self.electorate.read
         return read.needed < read.members.bit_count() <= _MOST_COMPARED
+
+    def list_compared(self, avoided: Collection[DriveId]) -> Sequence[int]:
+        """Returns the indexes of the voters to ask and to await even beyond the quorum. See `compares_all`.
+
+        They are those that are in service and not `avoided`.
+        """
+        if not self.compares_all:
+            return ()
+        drives = self.drives
+        healthy = [index for index in self.readers if drives[index].state in VOTING]
+        return [index for index in healthy if drives[index].drive_id not in avoided]
+
+    def list_ids(self, indexes: Iterable[int]) -> list[DriveId]:
+        """Returns the ids of the drives with these indexes."""
+        return [self.drives[index].drive_id for index in indexes]
 
     def unable(self) -> int:
         """Returns the bitmap of the drives that are known to be unable to vote now."""

@@ -1,6 +1,6 @@
 """Read-only requests to drives: to a read quorum, to the nearest drive that has a body row, or to given drives."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 import attrs
 import crc32c
@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, HybridClock
 from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import DriveId
-from cluster.drives.distance import SmoothedLatency, order_by_distance, order_by_node
-from cluster.drives.drive import VOTING, Drive
+from cluster.drives.distance import SmoothedLatency, order_by_distance, order_by_node, put_last
+from cluster.drives.drive import Drive
+from cluster.drives.slow_drives import Access, SlowDrives
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
@@ -32,7 +33,6 @@ from cluster.register.records import Register
 
 # How long after the hedge a query still waits for replies with shards.
 _SHARD_PATIENCE_SECONDS = 0.5
-_AVOID_SECONDS = 2.0  # how long reads ask an overtaken drive last
 _QUEUEING_SECONDS = 0.02  # if even the first reply usually takes so long, the disks limit the reads
 _HEDGE_FACTOR = 6  # a hedge waits for this multiple of the usual time to the first reply
 _MAX_HEDGE_SECONDS = 2.0
@@ -68,54 +68,6 @@ class Refusals:
         return self.is_fenced or bool(self.newer_epoch)
 
 
-class OvertakenDrives:
-    """The drives that have lately lost against a hedge. Without this, every request would wait for a slow drive."""
-
-    def __init__(self, avoid_seconds: float = _AVOID_SECONDS) -> None:
-        self._avoid_seconds = avoid_seconds
-        self._until: dict[DriveId, float] = {}
-
-    def __bool__(self) -> bool:
-        """Returns False if no drive is avoided."""
-        return bool(self._until)
-
-    def add(self, drive: DriveId) -> None:
-        """Avoids the drive for `avoid_seconds` from now."""
-        self._until[drive] = trio.current_time() + self._avoid_seconds
-
-    def discard(self, drive: DriveId) -> None:
-        """Stops avoiding the drive."""
-        self._until.pop(drive, None)
-
-    def list_avoided(self, least_seconds: float = 0.0) -> list[DriveId]:
-        """Returns the drives that are avoided now, and were last added at least `least_seconds` ago."""
-        now = trio.current_time()
-        latest = now + self._avoid_seconds - least_seconds
-        return [drive for drive, until in self._until.items() if now < until <= latest]
-
-    def put_last(self, drives: Sequence[Drive], order: Sequence[int]) -> Sequence[int]:
-        """Returns the indexes in `order`, with those of the avoided drives moved to the end."""
-        if not self._until:
-            return order
-        now = trio.current_time()
-        self._until = {drive: until for drive, until in self._until.items() if until > now}
-        return sorted(order, key=lambda index: drives[index].drive_id in self._until)
-
-    def list_compared(self, members: Members) -> Sequence[int]:
-        """Returns the indexes of the voters to ask and to await even beyond the quorum. See Members.compares_all.
-
-        They are those that are in service and not avoided.
-        """
-        if not members.compares_all:
-            return ()
-        drives = members.drives
-        healthy = [index for index in members.readers if drives[index].state in VOTING]
-        if not self._until:
-            return healthy
-        avoided = self.list_avoided()
-        return [index for index in healthy if drives[index].drive_id not in avoided]
-
-
 class QuorumQuery:
     """A hedged read from the nearest read quorum, which falls back to the other voters if drives fail or are slow.
 
@@ -127,7 +79,7 @@ class QuorumQuery:
         members: Members,
         request: Query,
         timer: RoundTimer,
-        overtaken: OvertakenDrives,
+        slow_drives: SlowDrives,
         first_reply: SmoothedLatency,
         clock: HybridClock,
         *,
@@ -143,7 +95,7 @@ class QuorumQuery:
             members: The drives of the row's partition.
             request: The request for the nearest drive, and for those that are asked after a failure or a delay.
             timer: Enforces the deadlines.
-            overtaken: The drives to ask last. The query adds those that lose against its hedge.
+            slow_drives: Says which drives to ask last. The query enters those that lose against its hedge.
             first_reply: The average time to the first reply of a query, which shows whether lookups queue at the disks.
                 One slow drive does not affect it. The query adds its own time.
             clock: Tells whether a state that only one drive has is old enough to have been purged.
@@ -169,12 +121,15 @@ class QuorumQuery:
             first = crc32c.crc32c(request.row) % len(readers)
             self._wanted = self.needed
             readers = [*readers[first:], *readers[:first]]
-        readers = overtaken.put_last(members.drives, order(members.drives, readers))
-        self._compared = overtaken.list_compared(members)
+        readers = order(members.drives, readers)
+        avoided = slow_drives.find(Access.LOOKUP, self._begun)
+        if avoided:
+            readers = put_last(members.drives, readers, avoided)
+        self._compared = members.list_compared(avoided)
         if 0 < len(self._compared) < len(readers):
             readers = sorted(readers, key=lambda index: index not in self._compared)
         self._readers = readers
-        self._overtaken = overtaken
+        self._slow_drives = slow_drives
         self._asked_before_hedge: Sequence[int] = ()
         # These three are numbers of drives, not bitmaps.
         self._pending = 0
@@ -206,17 +161,22 @@ class QuorumQuery:
             self._round.hedge_at = self._begun + max(hedge_seconds, adaptive_seconds)
             self._round.on_hedge = self._hedge
             await self._round.wait(round_seconds, self._needs_slow_drives)
+        late: Iterable[int] = ()
         if self._compared and self._pending and self.has_quorum and not self.refusals.is_final:
             grace_seconds = max(hedge_seconds, trio.current_time() - self._begun)
-            for index in await self._round.wait_for_rest(self._compared, grace_seconds):
-                self._overtaken.add(self.members.drives[index].drive_id)
+            late = await self._round.wait_for_rest(self._compared, grace_seconds)
         if ask_all and self.has_quorum:
             await self._wait_for_chosen(hedge_seconds, round_seconds)
         self._round.close()
-        # Later queries avoid the drives that the hedge has overtaken.
-        for index in self._asked_before_hedge:
-            if index not in self.values:
-                self._overtaken.add(self.members.drives[index].drive_id)
+        if late or self._asked_before_hedge or self._slow_drives.entries[Access.LOOKUP]:
+            self._report_drives(late)
+
+    def _report_drives(self, late: Iterable[int]) -> None:
+        """Tells later queries which drives have answered, and which were `late` or have lost against the hedge."""
+        now = trio.current_time()
+        overtaken = [index for index in self._asked_before_hedge if index not in self.values]
+        self._slow_drives.note_slow(Access.LOOKUP, self.members.list_ids([*late, *overtaken]), now)
+        self._slow_drives.note_timely(Access.LOOKUP, self.members.list_ids(self.values), now)
 
     def _request_for_comparison(self) -> Request:
         """Returns the request for a drive beyond the quorum, whose data is not needed."""
@@ -352,16 +312,16 @@ class BodySearch:
         request: ReadBody,
         is_intact: Callable[[bytes], bool],
         timer: RoundTimer,
-        overtaken: OvertakenDrives,
+        avoided: Collection[DriveId],
     ) -> None:
-        """Prepares the search, which asks the drives in `overtaken` last.
+        """Prepares the search, which asks the `avoided` drives last.
 
         `is_intact` checks the bytes that a drive returns against their digest.
         """
         self._request = request
         self._is_intact = is_intact
         nearest = order_by_distance(members.drives, range(len(members.drives)))
-        self._order = iter(overtaken.put_last(members.drives, nearest))
+        self._order = iter(put_last(members.drives, nearest, avoided) if avoided else nearest)
         self._pending = 0
         self._read_quorum = members.electorate.read
         self._lacking = NO_POSITIONS  # the drives that do not have the body

@@ -33,6 +33,7 @@ from cluster.base.meters import HistogramMeter
 from cluster.base.runtime import Runtime
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import Drive
+from cluster.drives.slow_drives import Access, SlowDrives
 from cluster.layout.document import Layout
 from cluster.layout.partitions import KeySpace
 from cluster.metadata.attempt import EarlyPrepare
@@ -46,7 +47,7 @@ from cluster.metadata.commit import (
 from cluster.metadata.cover import AskCover, Cover, CoverQuery
 from cluster.metadata.directory import CurrentMembers, FixedMembers, MemberDirectory
 from cluster.metadata.members import DrivesOf, Members
-from cluster.metadata.queries import BodySearch, OvertakenDrives, QuorumQuery, ask_each
+from cluster.metadata.queries import BodySearch, QuorumQuery, ask_each
 from cluster.metadata.rounds import RoundTimer
 from cluster.metadata.shared_reads import SharedReads
 from cluster.metadata.write_locks import ProcessLocks, WriteLocks
@@ -72,9 +73,6 @@ _LAYOUTS_TRIED = 4  # attempts of one query while a newer layout cannot be fetch
 _MAX_REREADS = 8  # after which a reader confirms a state, although writers keep replacing it
 _SCAN_HEDGES = 8  # a slice of a scan may take this many times as long as a lookup
 _SCAN_GRACES = 3  # the same for a drive beyond the quorum, which ends its slice after 0.1 seconds
-# Writes avoid a drive until an ACCEPT shows that it keeps up. This limit only serves to forget those that have left.
-_AVOID_IN_WRITES_SECONDS = 3600.0
-_LIMPING_SECONDS = 1.0  # a drive that writes avoid for so long was not just busy for a moment
 _QUERY_SECONDS = HistogramMeter(
     "metadata_query_duration_seconds", "The duration of quorum reads of metadata."
 )
@@ -186,10 +184,7 @@ class RegisterClient:
         self._settings = settings if settings is not None else RegisterSettings()
         self._fetch_layout = fetch_layout
         self.timer = RoundTimer(self._settings.slow_seconds)
-        # Cold lookups overtake each other all the time, while a listing should stay on the drives that it has warmed.
-        self._overtaken = OvertakenDrives()
-        self._overtaken_in_scans = OvertakenDrives()
-        self.overtaken_in_writes = OvertakenDrives(_AVOID_IN_WRITES_SECONDS)
+        self.slow_drives = SlowDrives()  # the object store enters its findings, too
         self._first_reply = SmoothedLatency()
         self._contended = SharedReads[Reading]()
         # Set by the catalog of buckets. It returns the address with which a write may go on after a fence.
@@ -197,7 +192,7 @@ class RegisterClient:
         self._locks = WriteLocks(locks)
         self._committer = Committer(
             timer=self.timer,
-            overtaken=self.overtaken_in_writes,
+            slow_drives=self.slow_drives,
             clock=clock,
             runtime=runtime,
             settings=self._settings,
@@ -295,7 +290,7 @@ class RegisterClient:
                 members,
                 request,
                 self.timer,
-                self._overtaken,
+                self.slow_drives,
                 self._first_reply,
                 self.clock,
                 beside=beside,
@@ -353,7 +348,7 @@ class RegisterClient:
         while True:
             cover = self.directory.of_key_space(key_space, owner)
             tried += 1
-            query = CoverQuery(cover, ask, self.timer, self._overtaken_in_scans)
+            query = CoverQuery(cover, ask, self.timer, self.slow_drives)
             begun = trio.current_time()
             await query.run(
                 hedge_seconds=hedge_seconds,
@@ -397,7 +392,7 @@ class RegisterClient:
             ReadBody(row=ref.row, body=body.id, epoch=members.epoch),
             lambda data: xxhash.xxh3_128_digest(data) == body.digest,
             self.timer,
-            self._overtaken,
+            self.slow_drives.find(Access.LOOKUP),
         )
         await search.run(
             hedge_seconds=self._settings.hedge_seconds, round_seconds=self._settings.round_seconds
@@ -531,7 +526,7 @@ class RegisterClient:
             bucket_epoch=ref.bucket_epoch,
             key_space=key_space_of(ref.row),
         ).routed(is_bulk=True)
-        return EarlyPrepare(members, self.timer, self.overtaken_in_writes, message)
+        return EarlyPrepare(members, self.timer, self.slow_drives, message)
 
     async def validate(self, ref: RegisterRef) -> EarlyPrepare:
         """Validates a cached bucket record by collecting the promises for a later `commit`. See `prepare`.
@@ -580,8 +575,6 @@ class RegisterClient:
             )
         finally:
             _COMMIT_SECONDS.observe(trio.current_time() - begun)
-            if self.overtaken_in_writes:
-                self._steer_reads()
 
     async def _renew(self, ref: RegisterRef, operation: Operation) -> Operation | None:
         """Returns the form in which an operation may go on after a fence, or None if it may not."""
@@ -594,12 +587,6 @@ class RegisterClient:
         if renewed is None:
             return None
         return replace(operation, bucket_epoch=renewed.bucket_epoch, keeping=renewed.keeping)
-
-    def _steer_reads(self) -> None:
-        """Makes reads avoid the drives that limp, which would not show the last write until it is durable there."""
-        for drive in self.overtaken_in_writes.list_avoided(_LIMPING_SECONDS):
-            self._overtaken.add(drive)
-            self._overtaken_in_scans.add(drive)
 
     async def read_bodies(
         self, ref: RegisterRef, state: KeyState, own_bodies: Mapping[BodyId, bytes]

@@ -20,7 +20,7 @@ The operations are in these modules:
 The requests of one process share this state, none of which is stored:
 
 - Memory: `buffers` is the pool for all object data, and `admission` decides when an upload may take from it.
-- Drives that writes avoid: `full_drives`, `stop_notices`, and `slow_drives`, which `write_monitor` keeps up to date.
+- Drives that writes avoid: `full_drives`, `stop_notices`, and the `laggards` that `write_monitor` finds.
 - Reads: `hedging` decides when to ask a further drive, and `slow_downloads` tells drives that a body is still in use.
 - Caches: `record_cache` holds records for as long as `write_counts` proves them current, and `part_index` finds the
   parts of large objects.

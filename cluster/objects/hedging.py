@@ -1,4 +1,4 @@
-"""Decides which drives are slow, and when a shard read is hedged. Performs no I/O.
+"""Detects the drives that read shards slowly, and decides when a read is hedged. Performs no I/O.
 
 When a read is late, a hedged read of another shard is started alongside it (Dean and Barroso, "The Tail at Scale",
 2013). This is cheap as long as it is rare. A token bucket keeps it rare even when all drives are slow at once.
@@ -10,6 +10,7 @@ from collections import deque
 import attrs
 
 from cluster.base.ids import DriveId
+from cluster.drives.slow_drives import Access, SlowDrives
 
 KEPT = 128  # latency samples from which the percentiles are computed
 _RECOMPUTE_AFTER = 16  # new samples after which the percentiles are recomputed
@@ -17,7 +18,6 @@ _WEIGHT = 1 / 4  # of the newest sample in a drive's moving average
 # A drive is slow if its mean latency exceeds both this multiple of the median and this many seconds.
 _SLOW_FACTOR = 4
 _SLOW_SECONDS = 0.02
-_RETRY_SLOW_SECONDS = 10.0  # a slow drive is tried again after this long without a read
 _FIRST_DELAY = 0.1  # the hedging delay until there are enough samples
 _BURST = 10.0  # capacity of the token bucket, in hedged reads
 
@@ -25,7 +25,6 @@ _BURST = 10.0  # capacity of the token bucket, in hedged reads
 @attrs.define
 class _Drive:
     mean: float  # seconds
-    read_at: float  # time of the last sample
     late_since: float = math.inf  # when the first of an unbroken series of slow reads ended
 
 
@@ -33,10 +32,11 @@ class ReadTimes:
     """Latency statistics of one process's shard reads, and its budget for hedged reads.
 
     At most the fraction `share` of all reads is hedged. A read is late after 1.5 times the 95th percentile, but never
-    before `least_seconds`.
+    before `least_seconds`. The drives that it finds slow are entered into `slow_drives`.
     """
 
-    def __init__(self, share: float, least_seconds: float) -> None:
+    def __init__(self, slow_drives: SlowDrives, share: float, least_seconds: float) -> None:
+        self._slow_drives = slow_drives
         self._share = share
         self._least = least_seconds
         self._tokens = _BURST if share else 0.0
@@ -44,7 +44,6 @@ class ReadTimes:
         self._fresh = 0  # samples since the percentiles were computed
         self._median = 0.0
         self._drives: dict[DriveId, _Drive] = {}
-        self._slow: set[DriveId] = set()
         self.delay = max(_FIRST_DELAY, least_seconds)  # seconds after which a read is late
 
     def note_start(self) -> None:
@@ -72,45 +71,36 @@ class ReadTimes:
         if known is None or seconds > known.mean:
             self._update_drive(drive, seconds, now)
         elif seconds >= self.delay:  # it was late again
-            known.read_at = now
-            self._judge(drive, begun=now - seconds)
+            self._judge(drive, seconds, now)
 
     def _update_drive(self, drive: DriveId, seconds: float, now: float) -> None:
         """Adds a sample to a drive's moving average, and decides anew whether the drive is slow."""
         known = self._drives.get(drive)
         if known is None:
-            known = self._drives[drive] = _Drive(seconds, now)
+            known = self._drives[drive] = _Drive(seconds)
         else:
             known.mean += (seconds - known.mean) * _WEIGHT
-            known.read_at = now
         known.late_since = min(known.late_since, now) if seconds > self.slow_seconds else math.inf
-        self._judge(drive, begun=now - seconds)
+        self._judge(drive, seconds, now)
 
-    def _judge(self, drive: DriveId, *, begun: float) -> None:
-        """Decides whether a drive is slow, after a read that began at `begun`.
+    def _judge(self, drive: DriveId, seconds: float, now: float) -> None:
+        """Decides whether a drive is slow, after a read that has taken `seconds`.
 
-        A busy process delays all its reads at once. So a drive becomes slow only by a read that began after another
-        slow one had ended.
+        A busy process delays all its reads at once. So a drive first becomes slow only by a read that began after
+        another slow one had ended. For a relapse, one slow read is enough.
         """
         known = self._drives[drive]
+        was_slow = drive in self._slow_drives.entries[Access.SHARD_READ]
         if not self._median or known.mean <= self.slow_seconds:
-            self._slow.discard(drive)
-        elif begun >= known.late_since:
-            self._slow.add(drive)
+            if was_slow:
+                self._slow_drives.note_timely(Access.SHARD_READ, [drive], now)
+        elif now - seconds >= known.late_since or (was_slow and seconds > self.slow_seconds):
+            self._slow_drives.note_slow(Access.SHARD_READ, [drive], now)
 
     @property
     def slow_seconds(self) -> float:
         """The latency beyond which a read is far slower than the usual one."""
         return max(_SLOW_FACTOR * self._median, _SLOW_SECONDS)
-
-    @property
-    def are_alike(self) -> bool:
-        """Whether no drive is marked as slow."""
-        return not self._slow
-
-    def is_slow(self, drive: DriveId, now: float) -> bool:
-        """Returns whether other drives should be preferred to this one."""
-        return drive in self._slow and now - self._drives[drive].read_at <= _RETRY_SLOW_SECONDS
 
     def try_hedge(self) -> bool:
         """Takes one hedged read from the budget. Returns False if the budget is exhausted."""

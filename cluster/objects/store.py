@@ -105,10 +105,14 @@ class ObjectStore:
             settings=settings,
             buckets=self._buckets,
             buffers=buffers,
-            read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
+            read_times=ReadTimes(
+                registers.slow_drives, settings.hedge_share, settings.hedge_min_seconds
+            ),
             uploads=UploadBudgets(buffers),
             slow_downloads=SlowDownloads(nursery),
-            write_monitor=WriteMonitor(nursery, runtime.emit, settings.lag_seconds),
+            write_monitor=WriteMonitor(
+                nursery, runtime.emit, registers.slow_drives, settings.lag_seconds
+            ),
             full_drives=FullDrives(),
             records=records,
             quotas=Quotas(registers),

@@ -10,7 +10,8 @@ import trio
 from cluster.base.ids import DriveId
 from cluster.base.meters import CounterMeter
 from cluster.base.supervision import Background, Emit, Ticker
-from cluster.objects.slow_drives import BusyClock, SlowDrives
+from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.objects.laggards import BusyClock, LagDetector
 
 _TICK_SECONDS = 0.05
 REMEMBERED_SECONDS = 30.0  # for which a drive is reported after a write has left it out
@@ -47,9 +48,12 @@ class WatchedWrite(Protocol):
 class WriteMonitor:
     """The observer of all shard writes of one process. Its task runs only while there are any."""
 
-    def __init__(self, nursery: Background, emit: Emit, lag_seconds: float) -> None:
+    def __init__(
+        self, nursery: Background, emit: Emit, slow_drives: SlowDrives, lag_seconds: float
+    ) -> None:
         self._emit = emit
-        self.slow_drives = SlowDrives(lag_seconds)
+        self.slow_drives = slow_drives
+        self._lags = LagDetector(slow_drives, lag_seconds)
         self.clocks = defaultdict[DriveId, BusyClock](BusyClock)
         self.laggards: set[DriveId] = set()  # at the last review
         self._writes: dict[WatchedWrite, None] = {}  # ordered, so that a simulation repeats
@@ -80,9 +84,9 @@ class WriteMonitor:
         self._writes = {write: None for write in self._writes if write.is_busy}
         self.laggards = {drive for write in self._writes for drive in write.find_laggards(now)}
         for drive in sorted(self.laggards):
-            if self.slow_drives.note_lag(drive, _TICK_SECONDS, now):
+            if self._lags.note_lag(drive, _TICK_SECONDS, now):
                 self._emit(DriveFarSlower(drive.hex()[:8]))
-        slow = self.slow_drives.find(now)
+        slow = self.slow_drives.find(Access.SHARD_WRITE, now)
         for write in self._writes:
             write.review(slow, _TICK_SECONDS, now)
         return bool(self._writes)

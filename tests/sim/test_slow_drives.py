@@ -176,6 +176,25 @@ def test_a_limping_drive_delays_only_the_first_writes(nodes):
     run(work, KEYS[:1], nodes=nodes)
 
 
+@pytest.mark.parametrize("request_", [list_keys, partial(read, size=10, key=KEYS[0])])
+def test_few_occasional_reads_wait_for_a_drive_that_stays_slow(request_):
+    async def work(world, store, bucket):
+        async def count_delayed(requests):
+            delayed = 0
+            for _ in range(requests):
+                await trio.sleep(5)
+                drop_caches(world)
+                begun = trio.current_time()
+                await request_(store, bucket)
+                delayed += trio.current_time() - begun > 0.04
+            return delayed
+
+        set_faults(world.drives()[:1], read_seconds=1, row_seconds=1)
+        assert 1 <= await count_delayed(12) <= 4
+
+    run(work, KEYS[:1], nodes=1)
+
+
 def test_a_hedge_does_not_multiply_a_scan():
     async def work(world, store, bucket):
         set_faults(world.drives(), row_seconds=0.001, asleep_until=trio.current_time() + 2)

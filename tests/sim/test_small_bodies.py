@@ -8,8 +8,9 @@ import pytest
 import trio
 
 from cluster.base.errors import UnavailableError
+from cluster.drives.slow_drives import SlowDrives
 from cluster.erasure.shard_format import block_crc
-from cluster.metadata.queries import OvertakenDrives, QuorumQuery
+from cluster.metadata.queries import QuorumQuery
 from cluster.objects.read.piece import decode_small
 from cluster.rpc import drive_requests, node
 from cluster.rpc.transfers import store_small_shard
@@ -173,7 +174,7 @@ RULES = {
     ),
     "a slow drive is asked last": (
         in_world(read_beside_a_slow_drive),
-        lambda: edited(OvertakenDrives.put_last, "not self._until", "True"),
+        lambda: edited(SlowDrives.find, "not entries", "True"),
         "a slow drive",
     ),
 }

@@ -24,6 +24,7 @@ from cluster.base.requesters import BACKGROUND
 from cluster.base.supervision import run_for_each, run_together
 from cluster.drives.drive import ANSWERING, Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.replacement_drive import ReplacementDrive
+from cluster.drives.slow_drives import Access
 from cluster.drives.throttle import BackgroundSwitch, Throttle
 from cluster.drives.window import Window
 from cluster.engine.local.file_system.file_threads import FileThreads
@@ -347,11 +348,11 @@ def _list_local_sources(
     if not sources:
         sources = {position: drive for position, drive in drives.items() if position not in lost}
     piece = cut_piece(context, part, 0, part.size)
-    now = trio.current_time()
+    slow = context.registers.slow_drives.find(Access.SHARD_READ)
     return [
         (drive.drive_id, shard)
         for position, drive in sources.items()
-        if not context.read_times.is_slow(drive.drive_id, now)
+        if drive.drive_id not in slow
         if (shard := drive.find_local(piece.shard(owner, position))) is not None
     ]
 
@@ -361,7 +362,7 @@ def _find_local_shards(
 ) -> dict[int, LocalShard]:
     """Returns k shard files of a chunk by position, from drives of this node that are not slow, or else none at all."""
     shards = dict[int, LocalShard]()
-    now = trio.current_time()
+    slow = context.registers.slow_drives.find(Access.SHARD_READ)
     part = piece.part
     drives = context.drives_for(owner)
     for position in piece.positions:
@@ -369,7 +370,7 @@ def _find_local_shards(
             continue
         drive = drives[position]
         is_wanted = len(shards) < part.k and position not in lost
-        if is_wanted and not context.read_times.is_slow(drive.drive_id, now):
+        if is_wanted and drive.drive_id not in slow:
             shard = drive.find_local(piece.shard(owner, position))
             if shard is not None:
                 shards[position] = shard

@@ -4,9 +4,9 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import QuorumError
+from cluster.drives.slow_drives import Access, SlowDrives
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.cover import Cover
-from cluster.metadata.queries import OvertakenDrives
 from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import Done, Fence, Reply, StaleEpoch
@@ -24,7 +24,7 @@ async def fence_cover(cover: Cover, fence: Fence, registers: RegisterClient) -> 
     """
     fencing = _Fencing(cover, replace(fence, epoch=cover.epoch), registers.timer)
     await fencing.reach_quorums()
-    await fencing.wait_for_stragglers(registers.overtaken_in_writes)
+    await fencing.wait_for_stragglers(registers.slow_drives)
     return cover.restricted_to(fencing.finish().bitmap)
 
 
@@ -57,14 +57,14 @@ class _Fencing:
             self._refused = NO_POSITIONS
             self._round.reopen()
 
-    async def wait_for_stragglers(self, overtaken: OvertakenDrives) -> None:
+    async def wait_for_stragglers(self, slow_drives: SlowDrives) -> None:
         """Waits briefly for the drives beyond the quorums, so that the caller can read from more of them.
 
-        It does not wait for those in `overtaken`, and adds those for which it has waited in vain.
+        It does not wait for slow voters, and enters those for which it has waited in vain.
         """
         if self._unmet:
             return
-        avoided = overtaken.list_avoided()
+        avoided = slow_drives.find(Access.VOTE)
         unfenced = self._everyone - self._fenced
         self._stragglers = PositionSet.of(
             index for index in unfenced if self._drives[index].drive_id not in avoided
@@ -73,8 +73,9 @@ class _Fencing:
             return
         self._round.reopen()
         await self._round.wait(_STRAGGLER_SECONDS)
-        for index in self._stragglers & PositionSet(self._round.expected):
-            overtaken.add(self._drives[index].drive_id)
+        silent = self._stragglers & PositionSet(self._round.expected)
+        late = [self._drives[index].drive_id for index in silent]
+        slow_drives.note_slow(Access.VOTE, late, trio.current_time())
 
     def finish(self) -> PositionSet:
         """Ends the round, and returns the fenced drives. Raises QuorumError if they are too few."""

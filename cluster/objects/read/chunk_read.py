@@ -30,6 +30,7 @@ from cluster.drives.drive import (
     ShardCorruptError,
     ShardMissingError,
 )
+from cluster.drives.slow_drives import Access
 from cluster.erasure.shard_format import (
     block_crcs,
     digest_root,
@@ -70,6 +71,7 @@ class ChunkRead:
         self._lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         self._blocks: dict[int, Sequence[memoryview]] = {}  # that have arrived, by position
         self._times = context.read_times
+        self._slow = context.registers.slow_drives.find(Access.SHARD_READ)
         self._buffer = ChunkBuffer()
         order = piece.positions
         self._code_order = order  # the positions of the data shards, and then those of the parity
@@ -102,7 +104,6 @@ class ChunkRead:
         """Moves slow positions to the end, and behind them those that probably have no readable shard."""
         part = self._piece.part
         drives = self._drives
-        times = self._times
         # The files of a drive that is out of service are a last resort, since its disk may be failing.
         lost = [
             *lost,
@@ -110,13 +111,12 @@ class ChunkRead:
         ]
         staged = PositionSet(part.staged)
         has_all_shards = staged == PositionSet.first(len(drives))
-        if times.are_alike and has_all_shards and not lost:
+        if has_all_shards and not lost and not self._slow:
             return list(nearest)
-        now = trio.current_time()
 
         def rank(position: int) -> tuple[bool, bool]:
             is_doubtful = position in lost or position not in staged
-            return is_doubtful, times.is_slow(drives[position].drive_id, now)
+            return is_doubtful, drives[position].drive_id in self._slow
 
         return sorted(nearest, key=rank)
 

@@ -7,7 +7,7 @@ import trio
 
 from cluster.drives.drive import Blob, Drive, Stage
 from cluster.objects.buffers import Lease
-from cluster.objects.slow_drives import BusyClock
+from cluster.objects.laggards import BusyClock
 from cluster.transport.mux.stream import Waiter
 
 

@@ -25,7 +25,7 @@ from cluster.layout.quorum import Quorum, durable_shards
 from cluster.objects.admission import Ticket
 from cluster.objects.buffers import Lease
 from cluster.objects.context import StoreContext
-from cluster.objects.slow_drives import BusyTime, find_laggards
+from cluster.objects.laggards import BusyTime, find_laggards
 from cluster.objects.write.shard_queue import ShardQueue
 from cluster.objects.write.target_choice import Target, TargetChoice
 from cluster.transport.mux.stream import Waiter
@@ -275,7 +275,7 @@ class Staging:
                 shard.measure_exactly()
 
     def _end_trial(self, shard: ShardQueue, *, has_kept_up: bool) -> None:
-        """Reports the result of a slow drive's trial to its circuit breaker, if this shard was one."""
+        """Reports the result of a slow drive's trial to the table of slow drives, if this shard was one."""
         if shard.position in self._on_trial:
             self._on_trial.remove(shard.position)
             drive = shard.drive.drive_id

@@ -1,13 +1,23 @@
 """Tests when a drive counts as slow or a read as late, and how often reads may be hedged."""
 
 from cluster.base.ids import DriveId
+from cluster.drives.slow_drives import Access, SlowDrives
 from cluster.objects.hedging import KEPT, ReadTimes
 
 FAST, SLOW = DriveId(b"f" * 16), DriveId(b"s" * 16)
 
 
+class Times(ReadTimes):
+    def __init__(self, share, least_seconds):
+        self.table = SlowDrives()
+        super().__init__(self.table, share, least_seconds)
+
+    def is_slow(self, drive, now):
+        return drive in self.table.find(Access.SHARD_READ, now)
+
+
 def usual(seconds=0.002, count=KEPT):
-    times = ReadTimes(0.03, 0.02)
+    times = Times(0.03, 0.02)
     for _ in range(count):
         times.note_start()
         times.note(FAST, seconds, 0.0)
@@ -40,13 +50,18 @@ def test_a_slow_drive_is_retried_later_and_judged_by_the_new_result():
     times.note_given_up(SLOW, 0.5, 0.5)
     times.note_given_up(SLOW, 0.5, 1.0)
     assert times.is_slow(SLOW, 1.0)
-    assert times.is_slow(SLOW, 11.0)
-    assert not times.is_slow(SLOW, 11.1)
-    times.note_given_up(SLOW, 0.03, 12.0)  # late again, and not waited for as long
-    assert times.is_slow(SLOW, 12.0)
+    assert times.is_slow(SLOW, 2.9)
+    assert not times.is_slow(SLOW, 3.0)
+    times.note_given_up(SLOW, 0.03, 4.0)  # late again, and not waited for as long
+    assert times.is_slow(SLOW, 11.9)
+    times.note(SLOW, 0.002, 12.0)  # from its cache
+    assert not times.is_slow(SLOW, 12.0)
+    times.note(SLOW, 0.5, 13.0)
+    assert times.is_slow(SLOW, 44.9)
     for _ in range(20):
-        times.note(SLOW, 0.002, 13.0)
-    assert not times.is_slow(SLOW, 13.0)
+        times.note(SLOW, 0.002, 45.0)
+    times.note(SLOW, 0.5, 46.0)  # it has recovered, so one slow read means nothing
+    assert not times.is_slow(SLOW, 46.0)
 
 
 def test_one_stall_that_delays_all_reads_of_a_drive_does_not_mark_it_as_slow():
@@ -69,13 +84,13 @@ def test_a_short_wait_does_not_mark_a_drive_as_slow():
 
 
 def test_no_drive_is_slow_before_the_usual_latency_is_known():
-    times = ReadTimes(0.03, 0.02)
+    times = Times(0.03, 0.02)
     times.note(SLOW, 9.0, 0.0)
     assert not times.is_slow(SLOW, 0.0)
 
 
 def test_the_budget_is_a_share_of_the_reads_and_a_small_burst():
-    times = ReadTimes(0.03, 0.02)
+    times = Times(0.03, 0.02)
     assert sum(iter(times.try_hedge, False)) == 10
     hedged = 0
     for _ in range(1000):
@@ -88,6 +103,6 @@ def test_the_budget_is_a_share_of_the_reads_and_a_small_burst():
 
 
 def test_no_read_is_hedged_if_the_hedge_share_is_zero():
-    times = ReadTimes(0.0, 0.02)
+    times = Times(0.0, 0.02)
     times.note_start()
     assert not times.try_hedge()

@@ -1,9 +1,10 @@
-"""Tests which drives count as far slower than the others, and their circuit breakers."""
+"""Tests which drives count as far slower than the others, and for how long writes avoid them."""
 
 import pytest
 
 from cluster.base.ids import DriveId
-from cluster.objects.slow_drives import BusyClock, BusyTime, SlowDrives, find_laggards
+from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.objects.laggards import BusyClock, BusyTime, LagDetector, find_laggards
 
 DRIVE = DriveId(bytes(16))
 
@@ -53,26 +54,32 @@ def test_the_slow_pings_of_a_starved_node_do_not_excuse_its_drives():
     assert find_laggards(healthy + starved, fewest=4, needed=5).bitmap == 0b110000
 
 
-def test_rare_hiccups_open_no_breaker():
-    drives = SlowDrives(2)
-    assert not any(drives.note_lag(DRIVE, 1, now) for now in range(0, 1000, 10))
+def test_rare_hiccups_leave_no_drive_out():
+    drives = SlowDrives()
+    lags = LagDetector(drives, 2)
+    assert not any(lags.note_lag(DRIVE, 1, now) for now in range(0, 1000, 10))
 
 
-def test_trials_decide_when_a_breaker_closes():
-    drives = SlowDrives(2)
-    assert [drives.note_lag(DRIVE, 1, now) for now in (1, 2)] == [False, True]
+def test_trials_decide_when_a_drive_returns():
+    drives = SlowDrives()
+    lags = LagDetector(drives, 2)
+    assert [lags.note_lag(DRIVE, 1, now) for now in (1, 2)] == [False, True]
     assert [drives.begin_trial(DRIVE, now) for now in (3, 4, 4)] == [False, True, False]
     drives.end_trial(DRIVE, 0.25, 4.25, has_kept_up=False)
     assert [drives.begin_trial(DRIVE, now) for now in (8, 9)] == [False, True]
     assert drives.begin_trial(DRIVE, 11)  # the client of the last one is slow
     drives.end_trial(DRIVE, 0.01, 12, has_kept_up=True)
     drives.end_trial(DRIVE, 0.01, 12.5, has_kept_up=False)  # and has left
-    assert not drives.find(12.5)
-    assert drives.note_lag(DRIVE, 2, 14)  # a relapse
+    assert not drives.find(Access.SHARD_WRITE, 12.5)
+    assert lags.note_lag(DRIVE, 2, 14)  # a relapse
     assert [drives.begin_trial(DRIVE, now) for now in (21, 22)] == [False, True]
 
 
-def test_a_breaker_closes_without_writes():
-    drives = SlowDrives(2)
-    drives.note_lag(DRIVE, 2, 0)
-    assert (bool(drives.find(11)), bool(drives.find(13))) == (True, False)
+def test_a_drive_returns_without_writes():
+    drives = SlowDrives()
+    lags = LagDetector(drives, 2)
+    lags.note_lag(DRIVE, 2, 0)
+    assert (
+        bool(drives.find(Access.SHARD_WRITE, 11)),
+        bool(drives.find(Access.SHARD_WRITE, 13)),
+    ) == (True, False)

@@ -4,17 +4,15 @@ A drive is never compared with a fixed time, only with the other drives of the s
 which it was busy. Latency would mislead, because under load the whole queue forms at the slowest drive, however small
 the difference is (Denning and Buzen, "The Operational Analysis of Queueing Network Models", 1978).
 
-Each drive has a circuit breaker. While that is open, writes leave the drive out if they can, apart from an occasional
-trial. Times are in seconds on a monotonic clock.
+A drive that has lagged for long enough is entered into the table of slow drives. Writes then leave it out if they can,
+apart from an occasional trial. Times are in seconds on a monotonic clock.
 """
 
-import math
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
-import attrs
-
 from cluster.base.ids import DriveId
+from cluster.drives.slow_drives import Access, SlowDrives
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 
 # A drive may always take this much longer than the others. The second value applies if a body needs a weaker code to do
@@ -25,12 +23,6 @@ _COSTLY_SLACK_SECONDS = 2.0
 # queues of a slow node or link, and must not excuse its drives.
 _LONGEST_ROUND_TRIP_SECONDS = 0.3
 _LEAK = 0.25  # the seconds of lag that are forgiven in each second without any
-_FIRST_HOLD_SECONDS = 2.0
-_LONGEST_HOLD_SECONDS = 32.0
-_BACKOFF = 4
-_RELAPSE_SECONDS = 30.0  # a breaker that opens again within this time stays open for longer
-_TRIAL_SHARE = 1 / 16  # of its time that a single client may lose to trials
-_IDLE_SECONDS = 10.0  # a breaker closes if no write comes for its trial
 
 
 class BusyClock:
@@ -101,74 +93,31 @@ def find_laggards(times: Sequence[BusyTime], *, fewest: int, needed: int) -> Pos
     return NO_POSITIONS
 
 
-@attrs.define
-class _Breaker:
-    lag: float = 0.0  # a leaky bucket of the time in which the drive was a laggard
-    lagged_at: float = -math.inf
-    hold: float = 0.0  # the seconds from the last opening to the first trial
-    trial_at: float = 0.0  # when the next trial is due
-    closes_at: float = -math.inf  # the breaker is open until then
+class _Lag(NamedTuple):
+    """A leaky bucket of the time in which a drive was a laggard."""
+
+    seconds: float
+    lagged_at: float
 
 
-class SlowDrives:
-    """The circuit breakers of one process. A breaker opens when its drive has been a laggard for `lag_seconds`."""
+class LagDetector:
+    """Has shard writes avoid each drive that has been a laggard for `lag_seconds`."""
 
-    def __init__(self, lag_seconds: float) -> None:
+    def __init__(self, slow_drives: SlowDrives, lag_seconds: float) -> None:
+        self._slow_drives = slow_drives
         self._lag_seconds = lag_seconds
-        self._breakers: dict[DriveId, _Breaker] = {}  # only of drives that have lagged lately
-
-    def find(self, now: float) -> Collection[DriveId]:
-        """Returns the drives whose breakers are open."""
-        if not self._breakers:
-            return ()
-        self._breakers = {
-            drive: breaker
-            for drive, breaker in self._breakers.items()
-            if now < max(breaker.closes_at, breaker.lagged_at) + _RELAPSE_SECONDS
-        }
-        return [drive for drive, breaker in self._breakers.items() if now < breaker.closes_at]
+        self._lags: dict[DriveId, _Lag] = {}
 
     def note_lag(self, drive: DriveId, seconds: float, now: float) -> bool:
-        """Records that a drive has been a laggard for the last `seconds`. Returns whether this opens its breaker."""
-        breaker = self._breakers.setdefault(drive, _Breaker())
-        if now < breaker.closes_at:
-            breaker.closes_at = max(breaker.closes_at, now + _IDLE_SECONDS)
+        """Records that a drive has been a laggard for the last `seconds`. Returns whether writes begin to avoid it."""
+        if self._slow_drives.prolong(drive, now):
             return False
-        seconds_without_lag = now - seconds - breaker.lagged_at
-        breaker.lag = max(0.0, breaker.lag - _LEAK * seconds_without_lag) + seconds
-        breaker.lagged_at = now
-        if breaker.lag < self._lag_seconds:
+        lag = seconds
+        if earlier := self._lags.pop(drive, None):
+            seconds_without_lag = now - seconds - earlier.lagged_at
+            lag += max(0.0, earlier.seconds - _LEAK * seconds_without_lag)
+        if lag < self._lag_seconds:
+            self._lags[drive] = _Lag(lag, now)
             return False
-        is_relapse = now < breaker.closes_at + _RELAPSE_SECONDS
-        hold = _BACKOFF * breaker.hold if is_relapse else _FIRST_HOLD_SECONDS
-        breaker.lag = 0.0
-        breaker.hold = min(hold, _LONGEST_HOLD_SECONDS)
-        _schedule_trial(breaker, now + breaker.hold)
+        self._slow_drives.note_slow(Access.SHARD_WRITE, [drive], now)
         return True
-
-    def begin_trial(self, drive: DriveId, now: float) -> bool:
-        """Returns whether a write should try a drive whose breaker is open.
-
-        The next trial does not wait for this one, which may last as long as its client likes.
-        """
-        breaker = self._breakers.get(drive)
-        if breaker is None or not breaker.trial_at <= now < breaker.closes_at:
-            return False
-        _schedule_trial(breaker, now + _FIRST_HOLD_SECONDS)
-        return True
-
-    def end_trial(self, drive: DriveId, seconds: float, now: float, *, has_kept_up: bool) -> None:
-        """Closes the breaker or schedules the next trial, after one that has kept the drive busy for `seconds`."""
-        breaker = self._breakers.get(drive)
-        if breaker is None or now >= breaker.closes_at:
-            return
-        if has_kept_up:
-            breaker.closes_at = now
-        else:
-            _schedule_trial(breaker, now + min(seconds / _TRIAL_SHARE, _LONGEST_HOLD_SECONDS))
-
-
-def _schedule_trial(breaker: _Breaker, time: float) -> None:
-    """Sets the time of the next trial, and keeps the breaker open until a write has had the chance to make it."""
-    breaker.trial_at = time
-    breaker.closes_at = time + _IDLE_SECONDS

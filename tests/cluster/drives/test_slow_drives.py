@@ -1,0 +1,71 @@
+"""Tests for how long a slow drive is avoided, and by which kinds of access."""
+
+import pytest
+
+from cluster.base.ids import DriveId
+from cluster.drives.slow_drives import Access, SlowDrives
+
+DRIVE = DriveId(bytes(16))
+LOOKUP, SCAN, SHARD_READ, VOTE, SHARD_WRITE = Access
+READS = LOOKUP, SCAN, SHARD_READ
+
+
+def slow_at(access, *times):
+    table = SlowDrives()
+    for now in times:
+        table.note_slow(access, [DRIVE], now)
+    return table
+
+
+def avoiding(table, now):
+    return {access for access in Access if DRIVE in table.find(access, now)}
+
+
+@pytest.mark.parametrize("access", [*READS, VOTE])
+def test_no_lost_race_lets_a_write_leave_a_drive_out(access):
+    table = SlowDrives()
+    for now in range(0, 300, 3):
+        table.note_slow(access, [DRIVE], now)
+        assert not table.find(SHARD_WRITE, now + 1.5)
+
+
+@pytest.mark.parametrize("access", READS)
+@pytest.mark.parametrize(
+    ("times", "returns_at"),
+    [
+        ([0], 2),
+        ([0, 0, 1], 3),  # requests that ran at the same time are no relapse
+        ([0, 2], 10),
+        ([0, 2, 10], 42),
+        ([0, 2, 10, 42], 74),
+        ([0, 2, 40], 42),
+    ],
+)
+def test_each_relapse_lengthens_the_hold(access, times, returns_at):
+    table = slow_at(access, *times)
+    assert avoiding(table, returns_at - 0.1) == {access}
+    assert not avoiding(table, returns_at)
+    assert not avoiding(table, returns_at + 30)
+    assert not any(table.entries.values())
+
+
+def test_a_timely_read_ends_no_hold_but_prevents_a_relapse():
+    table = slow_at(LOOKUP, 0)
+    table.note_timely(LOOKUP, [DRIVE], 1)
+    assert avoiding(table, 1) == {LOOKUP}
+    table.note_timely(LOOKUP, [DRIVE], 2)
+    table.note_slow(LOOKUP, [DRIVE], 3)
+    assert not avoiding(table, 5)
+
+
+@pytest.mark.parametrize(("write", "reads"), [(VOTE, {LOOKUP, SCAN}), (SHARD_WRITE, {*READS})])
+def test_reads_avoid_a_drive_that_limps_in_writes_only_during_its_hold(write, reads):
+    table = slow_at(write, 0)
+    assert [avoiding(table, now) for now in (0.5, 1.5, 2)] == [{write}, {write, *reads}, {write}]
+
+
+def test_a_voter_is_avoided_until_it_keeps_up():
+    table = slow_at(VOTE, 0, 600)
+    assert avoiding(table, 600) == {VOTE, LOOKUP, SCAN}
+    table.note_timely(VOTE, [DRIVE], 601)
+    assert not avoiding(table, 601)
