@@ -62,6 +62,8 @@ class _AsgiResponder(Responder):
 
     @override
     def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
+        if status == 414 or code == "RequestHeaderSectionTooLarge":
+            status = 431  # the admin API has one status for a head that is too large (RFC 6585, 5)
         headers = {"content-type": "application/json", **DEFAULT_HEADERS}
         return Response(
             status=status,

@@ -204,6 +204,14 @@ async def test_a_refusal_reaches_a_client_that_sends_a_large_body(path, status):
         assert (await ask(world, sent)).split()[1] == status
 
 
+@pytest.mark.parametrize("length", [10_000, 100_000])
+async def test_a_head_that_is_too_large_is_refused_in_json(length):
+    async with serving() as world:
+        answer = await ask(world, head("/echo?" + "x" * length))
+        assert answer.split()[1] == b"431"
+        assert b'{"error":' in answer
+
+
 async def test_idle_connections_are_displaced_and_authenticated_requests_are_not():
     async with serving(max_connections=3) as world:
         busy = [await world.connect(head("/held"))]
