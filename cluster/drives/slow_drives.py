@@ -36,19 +36,18 @@ _TRIAL_SHARE = 1 / 16  # of its time that a single client may lose to the trials
 # For how long after its hold a drive stays avoided while no trial has shown that it keeps up. Any read is a trial, so
 # reads wait for none. Every ACCEPT is one that costs nothing, so its limit only forgets drives that have left.
 _TRIAL_WAIT_SECONDS = dict.fromkeys(Access, 0.0) | {Access.VOTE: 3600.0, Access.SHARD_WRITE: 10.0}
-# Reads also avoid a drive during its hold for these writes, because it shows a write only once that is durable there.
-# Late votes do not count for shards, because they are common under load, and reading other shards costs decoding.
+# These reads also avoid a voter that limps during its hold, because it shows a write only once that is durable there.
 _HEEDED_WRITES: dict[Access, tuple[Access, ...]] = dict.fromkeys(Access, ()) | {
-    Access.LOOKUP: (Access.VOTE, Access.SHARD_WRITE),
-    Access.SCAN: (Access.VOTE, Access.SHARD_WRITE),
-    Access.SHARD_READ: (Access.SHARD_WRITE,),
+    Access.LOOKUP: (Access.VOTE,),
+    Access.SCAN: (Access.VOTE,),
 }
-_LIMPING_SECONDS = 1.0  # a drive that writes avoid for so long was not just busy for a moment
+_LIMPING_SECONDS = 1.0  # a drive that is still late after so long was not just busy for a moment
 
 
 @attrs.define
 class _Entry:
     since: float  # the drive has been avoided since then
+    is_limping: bool = False  # it was found slow again, at least _LIMPING_SECONDS later
     hold: float = _FIRST_HOLD_SECONDS
     trial_at: float = 0.0  # the end of the hold
     returns_at: float = 0.0  # the drive is avoided until then
@@ -79,10 +78,12 @@ class SlowDrives:
             if now is None:
                 now = trio.current_time()
             for drive, entry in list(entries.items()):
-                is_limping = entry.since + _LIMPING_SECONDS <= now < entry.trial_at
                 if now >= entry.returns_at + _RELAPSE_SECONDS:
                     del entries[drive]
-                elif is_limping or (kind is access and now < entry.returns_at):
+                elif kind is access:
+                    if now < entry.returns_at:
+                        avoided[drive] = None
+                elif entry.is_limping and now < entry.trial_at:
                     avoided[drive] = None
         return avoided
 
@@ -93,14 +94,13 @@ class SlowDrives:
             entry = entries.get(drive)
             if entry is None or now >= entry.returns_at + _RELAPSE_SECONDS:
                 entry = entries[drive] = _Entry(since=now)
-            elif now < entry.trial_at:
-                entry.schedule_trial(access, max(entry.trial_at, now + _FIRST_HOLD_SECONDS))
-                continue
-            else:
+            elif now >= entry.trial_at:
                 entry.hold = min(_BACKOFF * entry.hold, _LONGEST_HOLD_SECONDS)
+                entry.trial_at = now + entry.hold
                 if now >= entry.returns_at:
                     entry.since = now
-            entry.schedule_trial(access, now + entry.hold)
+            entry.is_limping = now >= entry.since + _LIMPING_SECONDS
+            entry.schedule_trial(access, max(entry.trial_at, now + _FIRST_HOLD_SECONDS))
 
     def note_timely(self, access: Access, drives: Iterable[DriveId], now: float) -> None:
         """Lets the drives return that await a trial, and forgets those that have returned already.

@@ -58,10 +58,10 @@ def test_a_timely_read_ends_no_hold_but_prevents_a_relapse():
     assert not avoiding(table, 5)
 
 
-@pytest.mark.parametrize(("write", "reads"), [(VOTE, {LOOKUP, SCAN}), (SHARD_WRITE, {*READS})])
-def test_reads_avoid_a_drive_that_limps_in_writes_only_during_its_hold(write, reads):
-    table = slow_at(write, 0)
-    assert [avoiding(table, now) for now in (0.5, 1.5, 2)] == [{write}, {write, *reads}, {write}]
+def test_reads_avoid_a_voter_only_if_it_stays_late_and_only_during_its_hold():
+    assert avoiding(slow_at(VOTE, 0, 0.5), 1.5) == {VOTE}
+    table = slow_at(VOTE, 0, 1)
+    assert [avoiding(table, now) for now in (1, 3)] == [{VOTE, LOOKUP, SCAN}, {VOTE}]
 
 
 def test_a_voter_is_avoided_until_it_keeps_up():
