@@ -11,7 +11,7 @@ from cluster.objects.model import Bucket, SnapshotKind, Snapshots
 from cluster.register.eras import generation_of
 
 
-class _Period(msgspec.Struct, frozen=True, array_like=True):
+class SettingsPeriod(msgspec.Struct, frozen=True, array_like=True):
     """The settings of the runs from `generation` on, until the next period begins."""
 
     bucket_id: BucketId
@@ -19,16 +19,16 @@ class _Period(msgspec.Struct, frozen=True, array_like=True):
     attributes: bytes
 
 
-_decoder = msgspec.msgpack.Decoder(tuple[_Period, ...])
+_decoder = msgspec.msgpack.Decoder(tuple[SettingsPeriod, ...])
 
 
 async def record_run_settings(registers: RegisterClient, bucket: Bucket) -> None:
     """Keeps the present settings for the next run, and forgets those of removed runs. Raises as Document.update."""
     taken = (bucket.snapshots or Snapshots()).taken
     runs = [snapshot.generation for snapshot in taken if snapshot.kind is SnapshotKind.BACKUP]
-    present = _Period(bucket.bucket_id, generation_of(bucket.epoch), bucket.attributes)
+    present = SettingsPeriod(bucket.bucket_id, generation_of(bucket.epoch), bucket.attributes)
 
-    def change(old: tuple[_Period, ...]) -> tuple[_Period, ...]:
+    def change(old: tuple[SettingsPeriod, ...]) -> tuple[SettingsPeriod, ...]:
         needed = {_find(old, bucket.bucket_id, generation) for generation in runs}
         kept = tuple(period for period in old if period in needed)
         if kept and kept[-1].attributes == present.attributes:
@@ -46,12 +46,14 @@ async def read_run_settings(
     return None if period is None else period.attributes
 
 
-def _find(periods: Sequence[_Period], bucket_id: BucketId, generation: int) -> _Period | None:
+def _find(
+    periods: Sequence[SettingsPeriod], bucket_id: BucketId, generation: int
+) -> SettingsPeriod | None:
     for period in reversed(periods):
         if period.bucket_id == bucket_id and period.generation <= generation:
             return period
     return None
 
 
-def _document(registers: RegisterClient, bucket: Bucket) -> Document[tuple[_Period, ...]]:
+def _document(registers: RegisterClient, bucket: Bucket) -> Document[tuple[SettingsPeriod, ...]]:
     return Document(registers, f"run-settings/{bucket.name}".encode(), _decoder, ())

@@ -103,6 +103,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
             fill_buckets,
             serve_a_logged_website,
             deduplicate,
+            keep_in_a_snapshot,
             replicate_to_itself,
             move_to_a_tier,
             misbehave,
@@ -265,6 +266,14 @@ def deduplicate(node, metrics):
         for key in "ab":
             ask(node, "PUT", f"/shared/{key}", bytes(5000))
         ask(node, "PUT", "/shared/c", headers={"x-amz-copy-source": "shared/a"})
+
+
+def keep_in_a_snapshot(node, metrics):
+    ask(node, "PUT", "/kept")
+    ask(node, "PUT", "/kept/key", bytes(5000))
+    assert node.storectl("snapshot", "create", "kept").returncode == 0
+    with metrics.expecting(rises("bucket_snapshot_bytes", bucket="kept")):
+        ask(node, "DELETE", "/kept/key")
 
 
 def misbehave(node, metrics):

@@ -27,6 +27,7 @@ from tests.e2e.migrate.whole_store import (
 from tests.support.migrate.stores import connect, migration
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
+KEEP_ALL = "--keep-runs=12"  # a run that is killed late also counts
 
 
 def kill_at_random(store, backup, rng):
@@ -40,16 +41,23 @@ def kill_at_random(store, backup, rng):
 
     with (
         relay(backup, change_requests=pass_on) as (url, _),
-        subprocess.Popen(**migration(store, backup, *WHOLE, target_url=url)) as command,
+        subprocess.Popen(**migration(store, backup, *WHOLE, KEEP_ALL, target_url=url)) as command,
     ):
         command.wait()
 
 
 def read_keys(node):
-    """Returns the versions of all buckets with their ACLs. Identities have no past, and grants may be narrowed."""
+    """Returns the versions of all buckets with their ACLs, and the settings that a restore never narrows."""
     state = read_store(node, [])
     names = [row["bucket"] for row in state["ListAllBuckets"]]
-    return {name: (state[name]["keys"], state[name]["acls"][1:]) for name in names}
+    return {
+        name: (
+            state[name]["keys"],
+            state[name]["acls"][1:],
+            [state[name]["settings"][setting] for setting in ("tags", "encryption")],
+        )
+        for name in names
+    }
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -66,9 +74,9 @@ def test_a_restored_backup_equals_the_original(tmp_path, seed):
             history.advance(35)
             kill_at_random(store, backup, history.rng)
             history.advance(35)
-            copy_store(store, backup)
+            copy_store(store, backup, KEEP_ALL)
             moments[format_time(time.time_ns() // 1_000_000 + 1, "milliseconds")] = read_keys(store)
-            assert changes_of(copy_store(store, backup)) == {}
+            assert changes_of(copy_store(store, backup, KEEP_ALL)) == {}
         for number, (moment, keys) in enumerate(moments.items()):
             with new_store(tmp_path / str(number)) as earlier:
                 restore(backup, earlier, f"--as-of={moment}Z")
