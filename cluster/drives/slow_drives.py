@@ -17,7 +17,7 @@ import trio
 from cluster.base.ids import DriveId
 
 
-class Access(enum.IntEnum):
+class DriveAccess(enum.IntEnum):
     """What a drive can be slow at. It is an IntEnum because hashing one calls no Python function."""
 
     LOOKUP = enum.auto()  # it has lost against the hedge of a read of a record
@@ -35,11 +35,14 @@ _RELAPSE_SECONDS = 30.0
 _TRIAL_SHARE = 1 / 16  # of its time that a single client may lose to the trials of shard writes
 # For how long after its hold a drive stays avoided while no trial has shown that it keeps up. Any read is a trial, so
 # reads wait for none. Every ACCEPT is one that costs nothing, so its limit only forgets drives that have left.
-_TRIAL_WAIT_SECONDS = dict.fromkeys(Access, 0.0) | {Access.VOTE: 3600.0, Access.SHARD_WRITE: 10.0}
+_TRIAL_WAIT_SECONDS = dict.fromkeys(DriveAccess, 0.0) | {
+    DriveAccess.VOTE: 3600.0,
+    DriveAccess.SHARD_WRITE: 10.0,
+}
 # These reads also avoid a voter that limps during its hold, because it shows a write only once that is durable there.
-_HEEDED_WRITES: dict[Access, tuple[Access, ...]] = dict.fromkeys(Access, ()) | {
-    Access.LOOKUP: (Access.VOTE,),
-    Access.SCAN: (Access.VOTE,),
+_HEEDED_WRITES: dict[DriveAccess, tuple[DriveAccess, ...]] = dict.fromkeys(DriveAccess, ()) | {
+    DriveAccess.LOOKUP: (DriveAccess.VOTE,),
+    DriveAccess.SCAN: (DriveAccess.VOTE,),
 }
 _LIMPING_SECONDS = 1.0  # a drive that is still late after so long was not just busy for a moment
 
@@ -52,7 +55,7 @@ class _Entry:
     trial_at: float = 0.0  # the end of the hold
     returns_at: float = 0.0  # the drive is avoided until then
 
-    def schedule_trial(self, access: Access, time: float) -> None:
+    def schedule_trial(self, access: DriveAccess, time: float) -> None:
         """Sets the time of the next trial, and keeps the drive avoided until a request could have made it."""
         self.trial_at = time
         self.returns_at = time + _TRIAL_WAIT_SECONDS[access]
@@ -66,9 +69,11 @@ class SlowDrives:
     """
 
     def __init__(self) -> None:
-        self.entries: dict[Access, dict[DriveId, _Entry]] = {access: {} for access in Access}
+        self.entries: dict[DriveAccess, dict[DriveId, _Entry]] = {
+            access: {} for access in DriveAccess
+        }
 
-    def find(self, access: Access, now: float | None = None) -> Collection[DriveId]:
+    def find(self, access: DriveAccess, now: float | None = None) -> Collection[DriveId]:
         """Returns the drives to avoid for an access. Without `now`, it reads the clock, but only if it needs to."""
         avoided: dict[DriveId, None] = {}  # ordered, so that a simulation repeats
         for kind in access, *_HEEDED_WRITES[access]:
@@ -87,7 +92,7 @@ class SlowDrives:
                     avoided[drive] = None
         return avoided
 
-    def note_slow(self, access: Access, drives: Iterable[DriveId], now: float) -> None:
+    def note_slow(self, access: DriveAccess, drives: Iterable[DriveId], now: float) -> None:
         """Begins a hold for each drive. One that is running already lasts for at least a first hold from now."""
         entries = self.entries[access]
         for drive in drives:
@@ -102,7 +107,7 @@ class SlowDrives:
             entry.is_limping = now >= entry.since + _LIMPING_SECONDS
             entry.schedule_trial(access, max(entry.trial_at, now + _FIRST_HOLD_SECONDS))
 
-    def note_timely(self, access: Access, drives: Iterable[DriveId], now: float) -> None:
+    def note_timely(self, access: DriveAccess, drives: Iterable[DriveId], now: float) -> None:
         """Lets the drives return that await a trial, and forgets those that have returned already.
 
         The hold of a read always runs out, because a failing disk still answers some reads from its cache.
@@ -127,7 +132,7 @@ class SlowDrives:
         entry = self._find_left_out(drive, now)
         if entry is None or now < entry.trial_at:
             return False
-        entry.schedule_trial(Access.SHARD_WRITE, now + _FIRST_HOLD_SECONDS)
+        entry.schedule_trial(DriveAccess.SHARD_WRITE, now + _FIRST_HOLD_SECONDS)
         return True
 
     def end_trial(self, drive: DriveId, seconds: float, now: float, *, has_kept_up: bool) -> None:
@@ -136,20 +141,20 @@ class SlowDrives:
         if entry is None:
             return
         if has_kept_up:
-            self.note_timely(Access.SHARD_WRITE, [drive], now)
+            self.note_timely(DriveAccess.SHARD_WRITE, [drive], now)
         else:
             delay = min(seconds / _TRIAL_SHARE, _LONGEST_HOLD_SECONDS)
-            entry.schedule_trial(Access.SHARD_WRITE, now + delay)
+            entry.schedule_trial(DriveAccess.SHARD_WRITE, now + delay)
 
     def prolong(self, drive: DriveId, now: float) -> bool:
         """Returns whether shard writes avoid a drive. If so, they go on waiting for its trial, which stays due."""
         entry = self._find_left_out(drive, now)
         if entry is None:
             return False
-        entry.returns_at = max(entry.returns_at, now + _TRIAL_WAIT_SECONDS[Access.SHARD_WRITE])
+        entry.returns_at = max(entry.returns_at, now + _TRIAL_WAIT_SECONDS[DriveAccess.SHARD_WRITE])
         return True
 
     def _find_left_out(self, drive: DriveId, now: float) -> _Entry | None:
         """Returns the entry of a drive that shard writes avoid now."""
-        entry = self.entries[Access.SHARD_WRITE].get(drive)
+        entry = self.entries[DriveAccess.SHARD_WRITE].get(drive)
         return entry if entry is not None and now < entry.returns_at else None

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from cluster.base.clock import Ballot
 from cluster.base.ids import DriveId, RowKey
 from cluster.drives.distance import order_by_distance, put_last
-from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.drives.slow_drives import DriveAccess, SlowDrives
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
@@ -76,7 +76,7 @@ class EarlyPrepare:
         self._is_fenced = False  # a drive has refused the epoch of the bucket
         self._is_awaited = False  # a task is in `wait_promised`
         self._overdue = 0  # the bitmap of the drives that had not replied at the time of the hedge
-        avoided = slow_drives.find(Access.VOTE, self.sent_at)
+        avoided = slow_drives.find(DriveAccess.VOTE, self.sent_at)
         self.compared = members.list_compared(avoided)
         first, self.unasked = _choose_voters(members, avoided, self.compared)
         for index in first:
@@ -204,7 +204,7 @@ class Attempt:
         members = self._members
         # If an earlier attempt sent an ACCEPT, it may have taken effect, so this attempt must not be cancelled.
         self._round.shielded = self._proposer.first_accept is not None
-        avoided = () if self._early else self._slow_drives.find(Access.VOTE)
+        avoided = () if self._early else self._slow_drives.find(DriveAccess.VOTE)
         compared = self._early.compared if self._early else members.list_compared(avoided)
         awaited = 0
         if compared:
@@ -235,7 +235,7 @@ class Attempt:
             raise
         assert self._result is not None
         if self._sent_accept is not None and isinstance(self._result, Committed | Declined):
-            if self._slow_drives.entries[Access.VOTE]:
+            if self._slow_drives.entries[DriveAccess.VOTE]:
                 self._review_acceptors(hedge_seconds)
             self._send_learn(self._sent_accept, straggler_seconds)
         else:
@@ -248,10 +248,10 @@ class Attempt:
         self._timely_until = now + seconds
         slow_drives = self._slow_drives
         accepted = self._members.list_ids(PositionSet(self._proposer.accepted))
-        slow_drives.note_timely(Access.VOTE, accepted, now)
-        avoided = slow_drives.find(Access.VOTE, now)
+        slow_drives.note_timely(DriveAccess.VOTE, accepted, now)
+        avoided = slow_drives.find(DriveAccess.VOTE, now)
         late = [drive.drive_id for drive in self._members.drives if drive.drive_id in avoided]
-        slow_drives.note_slow(Access.VOTE, late, now)
+        slow_drives.note_slow(DriveAccess.VOTE, late, now)
 
     def _needs_slow_drives(self) -> bool:
         """Returns whether to keep waiting after the deadline, because a new attempt would need the same slow drives."""
@@ -352,7 +352,7 @@ class Attempt:
                 self._proposer.add_late_acceptance(index)
                 if self._timely_until is not None and trio.current_time() < self._timely_until:
                     drive = self._members.drives[index].drive_id
-                    self._slow_drives.note_timely(Access.VOTE, [drive], trio.current_time())
+                    self._slow_drives.note_timely(DriveAccess.VOTE, [drive], trio.current_time())
             return True
         if isinstance(reply, NeedBodies) and self._sent_accept is not None:
             self._lacking_bodies.append(index)
@@ -432,4 +432,6 @@ def _choose_voters(
 
 def _note_overtaken(slow_drives: SlowDrives, members: Members, drives: int) -> None:
     """Makes later writes avoid the drives of a bitmap, because a PREPARE has ended without their replies."""
-    slow_drives.note_slow(Access.VOTE, members.list_ids(PositionSet(drives)), trio.current_time())
+    slow_drives.note_slow(
+        DriveAccess.VOTE, members.list_ids(PositionSet(drives)), trio.current_time()
+    )

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.distance import order_by_distance, put_last
 from cluster.drives.drive import Drive
-from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.drives.slow_drives import DriveAccess, SlowDrives
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.layout.quorum import Group
 from cluster.metadata.members import Members
@@ -139,7 +139,7 @@ class CoverQuery:
         # Equal requests to one node are sent only once.
         self._requests: dict[tuple[int, bool], Request] = {}
         nearest = order_by_distance(cover.drives, list(cover.voted))
-        avoided = slow_drives.find(Access.SCAN)
+        avoided = slow_drives.find(DriveAccess.SCAN)
         self._unasked = list(put_last(cover.drives, nearest, avoided) if avoided else nearest)
         self._slow_drives = slow_drives
         self._compared = cover.list_compared(avoided)
@@ -174,14 +174,14 @@ class CoverQuery:
             if late := await self._round.wait_for_rest(self._compared, grace_seconds):
                 self._note_slow(late)
         self._round.close()
-        if self._slow_drives.entries[Access.SCAN]:
+        if self._slow_drives.entries[DriveAccess.SCAN]:
             answered = [self.cover.drives[index].drive_id for index in (*self.pages, *self.counts)]
-            self._slow_drives.note_timely(Access.SCAN, answered, trio.current_time())
+            self._slow_drives.note_timely(DriveAccess.SCAN, answered, trio.current_time())
 
     def _note_slow(self, indexes: Iterable[int]) -> None:
         """Makes later scans avoid the drives with these indexes."""
         drives = [self.cover.drives[index].drive_id for index in indexes]
-        self._slow_drives.note_slow(Access.SCAN, drives, trio.current_time())
+        self._slow_drives.note_slow(DriveAccess.SCAN, drives, trio.current_time())
 
     @property
     def has_quorum(self) -> bool:

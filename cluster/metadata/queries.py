@@ -12,7 +12,7 @@ from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import DriveId
 from cluster.drives.distance import SmoothedLatency, order_by_distance, order_by_node, put_last
 from cluster.drives.drive import Drive
-from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.drives.slow_drives import DriveAccess, SlowDrives
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
@@ -122,7 +122,7 @@ class QuorumQuery:
             self._wanted = self.needed
             readers = [*readers[first:], *readers[:first]]
         readers = order(members.drives, readers)
-        avoided = slow_drives.find(Access.LOOKUP, self._begun)
+        avoided = slow_drives.find(DriveAccess.LOOKUP, self._begun)
         if avoided:
             readers = put_last(members.drives, readers, avoided)
         self._compared = members.list_compared(avoided)
@@ -168,15 +168,17 @@ class QuorumQuery:
         if ask_all and self.has_quorum:
             await self._wait_for_chosen(hedge_seconds, round_seconds)
         self._round.close()
-        if late or self._asked_before_hedge or self._slow_drives.entries[Access.LOOKUP]:
+        if late or self._asked_before_hedge or self._slow_drives.entries[DriveAccess.LOOKUP]:
             self._report_drives(late)
 
     def _report_drives(self, late: Iterable[int]) -> None:
         """Tells later queries which drives have answered, and which were `late` or have lost against the hedge."""
         now = trio.current_time()
         overtaken = [index for index in self._asked_before_hedge if index not in self.values]
-        self._slow_drives.note_slow(Access.LOOKUP, self.members.list_ids([*late, *overtaken]), now)
-        self._slow_drives.note_timely(Access.LOOKUP, self.members.list_ids(self.values), now)
+        self._slow_drives.note_slow(
+            DriveAccess.LOOKUP, self.members.list_ids([*late, *overtaken]), now
+        )
+        self._slow_drives.note_timely(DriveAccess.LOOKUP, self.members.list_ids(self.values), now)
 
     def _request_for_comparison(self) -> Request:
         """Returns the request for a drive beyond the quorum, whose data is not needed."""

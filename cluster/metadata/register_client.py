@@ -33,7 +33,7 @@ from cluster.base.meters import HistogramMeter
 from cluster.base.runtime import Runtime
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import Drive
-from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.drives.slow_drives import DriveAccess, SlowDrives
 from cluster.layout.document import Layout
 from cluster.layout.partitions import KeySpace
 from cluster.metadata.attempt import EarlyPrepare
@@ -392,7 +392,7 @@ class RegisterClient:
             ReadBody(row=ref.row, body=body.id, epoch=members.epoch),
             lambda data: xxhash.xxh3_128_digest(data) == body.digest,
             self.timer,
-            self.slow_drives.find(Access.LOOKUP),
+            self.slow_drives.find(DriveAccess.LOOKUP),
         )
         await search.run(
             hedge_seconds=self._settings.hedge_seconds, round_seconds=self._settings.round_seconds

@@ -16,7 +16,7 @@ from cluster.base.errors import UnavailableError
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.supervision import run_together
 from cluster.drives.drive import ANSWERING, FULL, DriveError
-from cluster.drives.slow_drives import Access
+from cluster.drives.slow_drives import DriveAccess
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.healing.repair.exposure import find_lagging_drive, has_exposed_body
 from cluster.healing.row_repair import Copier
@@ -147,7 +147,9 @@ class StopGate:
         now = trio.current_time()
         monitor = self._context.write_monitor
         own = rpc.StopOutlook(
-            slow=tuple(sorted(hanging.union(monitor.slow_drives.find(Access.SHARD_WRITE, now)))),
+            slow=tuple(
+                sorted(hanging.union(monitor.slow_drives.find(DriveAccess.SHARD_WRITE, now)))
+            ),
             left_out={bytes(drive): age for drive, age in monitor.list_left_out(now).items()},
             queued=self._context.uploads.waiting,
             warnings=tuple(

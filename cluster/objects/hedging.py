@@ -10,7 +10,7 @@ from collections import deque
 import attrs
 
 from cluster.base.ids import DriveId
-from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.drives.slow_drives import DriveAccess, SlowDrives
 
 KEPT = 128  # latency samples from which the percentiles are computed
 _RECOMPUTE_AFTER = 16  # new samples after which the percentiles are recomputed
@@ -90,12 +90,12 @@ class ReadTimes:
         another slow one had ended. For a relapse, one slow read is enough.
         """
         known = self._drives[drive]
-        was_slow = drive in self._slow_drives.entries[Access.SHARD_READ]
+        was_slow = drive in self._slow_drives.entries[DriveAccess.SHARD_READ]
         if not self._median or known.mean <= self.slow_seconds:
             if was_slow:
-                self._slow_drives.note_timely(Access.SHARD_READ, [drive], now)
+                self._slow_drives.note_timely(DriveAccess.SHARD_READ, [drive], now)
         elif now - seconds >= known.late_since or (was_slow and seconds > self.slow_seconds):
-            self._slow_drives.note_slow(Access.SHARD_READ, [drive], now)
+            self._slow_drives.note_slow(DriveAccess.SHARD_READ, [drive], now)
 
     @property
     def slow_seconds(self) -> float:

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from cluster.base.ids import DriveId
-from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.drives.slow_drives import DriveAccess, SlowDrives
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 
 # A drive may always take this much longer than the others. The second value applies if a body needs a weaker code to do
@@ -119,5 +119,5 @@ class LagDetector:
         if lag < self._lag_seconds:
             self._lags[drive] = _Lag(lag, now)
             return False
-        self._slow_drives.note_slow(Access.SHARD_WRITE, [drive], now)
+        self._slow_drives.note_slow(DriveAccess.SHARD_WRITE, [drive], now)
         return True

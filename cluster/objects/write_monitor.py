@@ -10,7 +10,7 @@ import trio
 from cluster.base.ids import DriveId
 from cluster.base.meters import CounterMeter
 from cluster.base.supervision import Background, Emit, Ticker
-from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.drives.slow_drives import DriveAccess, SlowDrives
 from cluster.objects.laggards import BusyClock, LagDetector
 
 _TICK_SECONDS = 0.05
@@ -86,7 +86,7 @@ class WriteMonitor:
         for drive in sorted(self.laggards):
             if self._lags.note_lag(drive, _TICK_SECONDS, now):
                 self._emit(DriveFarSlower(drive.hex()[:8]))
-        slow = self.slow_drives.find(Access.SHARD_WRITE, now)
+        slow = self.slow_drives.find(DriveAccess.SHARD_WRITE, now)
         for write in self._writes:
             write.review(slow, _TICK_SECONDS, now)
         return bool(self._writes)

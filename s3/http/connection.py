@@ -6,7 +6,7 @@ parser.
 """
 
 import math
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 
@@ -46,10 +46,11 @@ class SlowClientDisconnected(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
 
 
-class Responder(ABC):
+class Responder:
     """An application that sends its responses itself, whereas a Handler returns them.
 
     It also decides which requests matter: until it sets `Connection.is_protected`, a new connection may displace one.
+    It is no ABC, because each request asks `isinstance`, which would then call a Python function.
     """
 
     @abstractmethod

@@ -36,7 +36,7 @@ from s3.objects.imports import (
 )
 from s3.objects.lock import LockDefaults
 from s3.objects.tags import MAX_BUCKET_TAGS, parse_tag_set
-from s3.ops.provenance import note_deletion, parse_provenance
+from s3.ops.provenance import note_deleted_copy, parse_provenance
 from s3.policies.acl import account_xml, acl_of_headers, bind, names_grantees, without_owner
 from s3.protocol.documents import parse_boolean, parse_document
 from s3.protocol.messages import Response
@@ -318,7 +318,7 @@ async def delete_bucket(context: Context, request: S3Request) -> Response:
     """
     with suppress(BucketDeletedError):
         bucket = await find_bucket(request)
-        await note_deletion(context, bucket)
+        await note_deleted_copy(context, bucket)
         await context.objects.delete_bucket(bucket)
     return Response(status=204)
 

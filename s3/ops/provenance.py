@@ -53,7 +53,7 @@ async def note_first_use(context: Context, request: S3Request, bucket: Bucket) -
         await context.objects.change_bucket(bucket, change_settings(change))
 
 
-async def note_deletion(context: Context, bucket: Bucket) -> None:
+async def note_deleted_copy(context: Context, bucket: Bucket) -> None:
     """Records that a bucket is about to be deleted, if it is the copy of a migration. Raises ClusterError."""
     provenance = PROVENANCE_SETTING.of(bucket)
     if context.deleted_copies is None or provenance is None or admits_only_root(bucket):

@@ -8,7 +8,7 @@ import trio
 
 from cluster.base.errors import QuorumError, StorageFullError
 from cluster.drives.drive import DriveError
-from cluster.drives.slow_drives import Access
+from cluster.drives.slow_drives import DriveAccess
 from cluster.erasure.profile import Profile
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.write import sharded_put
@@ -173,7 +173,7 @@ def test_a_put_waits_if_more_drives_are_slow_than_it_can_spare():
         slow_down(world, world.nodes[2], 0.5)
         slow_drives = world.processes[world.nodes[0]].store.context.registers.slow_drives
         for drive in *world.drives_on(world.nodes[2]), world.drives_on(world.nodes[1])[0]:
-            slow_drives.note_slow(Access.SHARD_WRITE, [drive.drive_id], trio.current_time())
+            slow_drives.note_slow(DriveAccess.SHARD_WRITE, [drive.drive_id], trio.current_time())
         took, part = await timed_put(world, SMALL)
         assert (part.staged, took < 1) == (0b111111, True)
 

@@ -24,7 +24,7 @@ from cluster.base.requesters import BACKGROUND
 from cluster.base.supervision import run_for_each, run_together
 from cluster.drives.drive import ANSWERING, Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.replacement_drive import ReplacementDrive
-from cluster.drives.slow_drives import Access
+from cluster.drives.slow_drives import DriveAccess
 from cluster.drives.throttle import BackgroundSwitch, Throttle
 from cluster.drives.window import Window
 from cluster.engine.local.file_system.file_threads import FileThreads
@@ -348,7 +348,7 @@ def _list_local_sources(
     if not sources:
         sources = {position: drive for position, drive in drives.items() if position not in lost}
     piece = cut_piece(context, part, 0, part.size)
-    slow = context.registers.slow_drives.find(Access.SHARD_READ)
+    slow = context.registers.slow_drives.find(DriveAccess.SHARD_READ)
     return [
         (drive.drive_id, shard)
         for position, drive in sources.items()
@@ -362,7 +362,7 @@ def _find_local_shards(
 ) -> dict[int, LocalShard]:
     """Returns k shard files of a chunk by position, from drives of this node that are not slow, or else none at all."""
     shards = dict[int, LocalShard]()
-    slow = context.registers.slow_drives.find(Access.SHARD_READ)
+    slow = context.registers.slow_drives.find(DriveAccess.SHARD_READ)
     part = piece.part
     drives = context.drives_for(owner)
     for position in piece.positions:

@@ -17,7 +17,7 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
 from cluster.base.timeouts import move_on_after_waiting
-from cluster.drives.slow_drives import Access
+from cluster.drives.slow_drives import DriveAccess
 from cluster.engine.rows.small_shards import row_shard_limit
 from cluster.layout.encoding import decode_layout
 from cluster.node.clock_watch import explain_doubt
@@ -152,7 +152,7 @@ class GatewayCore(Coordinator):
             settle_seconds={sender: notices.seconds_to_settle(sender, now) for sender in senders},
             all_settle_seconds=notices.seconds_to_settle(None, now),
             silent_seconds={node: now - self._transport.probe(node) for node in late},
-            slow=tuple(monitor.slow_drives.find(Access.SHARD_WRITE, now)),
+            slow=tuple(monitor.slow_drives.find(DriveAccess.SHARD_WRITE, now)),
             left_out=monitor.list_left_out(now),
             queued=self.store.context.uploads.waiting,
         )

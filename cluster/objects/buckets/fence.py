@@ -4,7 +4,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import QuorumError
-from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.drives.slow_drives import DriveAccess, SlowDrives
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.metadata.cover import Cover
 from cluster.metadata.register_client import RegisterClient
@@ -64,7 +64,7 @@ class _Fencing:
         """
         if self._unmet:
             return
-        avoided = slow_drives.find(Access.VOTE)
+        avoided = slow_drives.find(DriveAccess.VOTE)
         unfenced = self._everyone - self._fenced
         self._stragglers = PositionSet.of(
             index for index in unfenced if self._drives[index].drive_id not in avoided
@@ -75,7 +75,7 @@ class _Fencing:
         await self._round.wait(_STRAGGLER_SECONDS)
         silent = self._stragglers & PositionSet(self._round.expected)
         late = [self._drives[index].drive_id for index in silent]
-        slow_drives.note_slow(Access.VOTE, late, trio.current_time())
+        slow_drives.note_slow(DriveAccess.VOTE, late, trio.current_time())
 
     def finish(self) -> PositionSet:
         """Ends the round, and returns the fenced drives. Raises QuorumError if they are too few."""

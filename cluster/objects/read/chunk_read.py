@@ -30,7 +30,7 @@ from cluster.drives.drive import (
     ShardCorruptError,
     ShardMissingError,
 )
-from cluster.drives.slow_drives import Access
+from cluster.drives.slow_drives import DriveAccess
 from cluster.erasure.shard_format import (
     block_crcs,
     digest_root,
@@ -71,7 +71,7 @@ class ChunkRead:
         self._lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         self._blocks: dict[int, Sequence[memoryview]] = {}  # that have arrived, by position
         self._times = context.read_times
-        self._slow = context.registers.slow_drives.find(Access.SHARD_READ)
+        self._slow = context.registers.slow_drives.find(DriveAccess.SHARD_READ)
         self._buffer = ChunkBuffer()
         order = piece.positions
         self._code_order = order  # the positions of the data shards, and then those of the parity

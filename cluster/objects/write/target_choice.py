@@ -11,7 +11,7 @@ import trio
 from cluster.base.errors import QuorumError, StorageFullError, UnavailableError
 from cluster.base.ids import PartitionId
 from cluster.drives.drive import FULL, STAGING, Drive
-from cluster.drives.slow_drives import Access
+from cluster.drives.slow_drives import DriveAccess
 from cluster.layout.partitions import Code, Partition
 from cluster.layout.position_set import NO_POSITIONS, PositionSet
 from cluster.layout.quorum import Quorum, data_shards, needed_shards
@@ -193,7 +193,7 @@ class TargetChoice:
     def _find_slow(self) -> PositionSet:
         """Returns the positions whose drives are known to be slow, or were dropped as slow in the last attempt."""
         slow = self._left_out if self._failed is None else self._left_out | self._failed.slow
-        slow_drives = self._context.write_monitor.slow_drives.find(Access.SHARD_WRITE)
+        slow_drives = self._context.write_monitor.slow_drives.find(DriveAccess.SHARD_WRITE)
         if slow_drives:
             slow |= PositionSet.of(
                 position

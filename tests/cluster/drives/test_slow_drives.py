@@ -3,10 +3,10 @@
 import pytest
 
 from cluster.base.ids import DriveId
-from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.drives.slow_drives import DriveAccess, SlowDrives
 
 DRIVE = DriveId(bytes(16))
-LOOKUP, SCAN, SHARD_READ, VOTE, SHARD_WRITE = Access
+LOOKUP, SCAN, SHARD_READ, VOTE, SHARD_WRITE = DriveAccess
 READS = LOOKUP, SCAN, SHARD_READ
 
 
@@ -18,7 +18,7 @@ def slow_at(access, *times):
 
 
 def avoiding(table, now):
-    return {access for access in Access if DRIVE in table.find(access, now)}
+    return {access for access in DriveAccess if DRIVE in table.find(access, now)}
 
 
 @pytest.mark.parametrize("access", [*READS, VOTE])

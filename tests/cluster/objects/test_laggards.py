@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.base.ids import DriveId
-from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.drives.slow_drives import DriveAccess, SlowDrives
 from cluster.objects.laggards import BusyClock, BusyTime, LagDetector, find_laggards
 
 DRIVE = DriveId(bytes(16))
@@ -70,7 +70,7 @@ def test_trials_decide_when_a_drive_returns():
     assert drives.begin_trial(DRIVE, 11)  # the client of the last one is slow
     drives.end_trial(DRIVE, 0.01, 12, has_kept_up=True)
     drives.end_trial(DRIVE, 0.01, 12.5, has_kept_up=False)  # and has left
-    assert not drives.find(Access.SHARD_WRITE, 12.5)
+    assert not drives.find(DriveAccess.SHARD_WRITE, 12.5)
     assert lags.note_lag(DRIVE, 2, 14)  # a relapse
     assert [drives.begin_trial(DRIVE, now) for now in (21, 22)] == [False, True]
 
@@ -80,6 +80,6 @@ def test_a_drive_returns_without_writes():
     lags = LagDetector(drives, 2)
     lags.note_lag(DRIVE, 2, 0)
     assert (
-        bool(drives.find(Access.SHARD_WRITE, 11)),
-        bool(drives.find(Access.SHARD_WRITE, 13)),
+        bool(drives.find(DriveAccess.SHARD_WRITE, 11)),
+        bool(drives.find(DriveAccess.SHARD_WRITE, 13)),
     ) == (True, False)

@@ -1,7 +1,7 @@
 """Tests when a drive counts as slow or a read as late, and how often reads may be hedged."""
 
 from cluster.base.ids import DriveId
-from cluster.drives.slow_drives import Access, SlowDrives
+from cluster.drives.slow_drives import DriveAccess, SlowDrives
 from cluster.objects.hedging import KEPT, ReadTimes
 
 FAST, SLOW = DriveId(b"f" * 16), DriveId(b"s" * 16)
@@ -13,7 +13,7 @@ class Times(ReadTimes):
         super().__init__(self.table, share, least_seconds)
 
     def is_slow(self, drive, now):
-        return drive in self.table.find(Access.SHARD_READ, now)
+        return drive in self.table.find(DriveAccess.SHARD_READ, now)
 
 
 def usual(seconds=0.002, count=KEPT):

@@ -107,7 +107,7 @@ async def ask(world, sent):
     ],
 )
 async def test_a_client_that_stalls_in_its_request_is_dropped(sent):
-    async with serving(idle_seconds=0.1, upload_pause_seconds=0.1) as world:
+    async with serving(idle_seconds=0.1, head_seconds=0.1, upload_pause_seconds=0.1) as world:
         assert await ask(world, sent) == b""
     assert not world.events
 
