@@ -24,17 +24,20 @@ class AppliedValue(msgspec.Struct, frozen=True, array_like=True):
     nodes: tuple[int, ...]  # those whose file has had the value `digest`; none after an operator
 
 
-# In the OpenAPI document, msgspec says of the values of a map that they are in Base64, but not of its keys.
-_BASE64 = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$"
-_BASE64_KEYS = msgspec.Meta(extra_json_schema={"propertyNames": {"pattern": _BASE64}})
+# For the OpenAPI document, in which msgspec only annotates bytes as Base64, and says nothing of the keys of a map.
+_BASE64 = {"pattern": "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$"}
+_Bytes = Annotated[bytes, msgspec.Meta(extra_json_schema=_BASE64)]
+_BytesByBytes = Annotated[
+    dict[bytes, _Bytes], msgspec.Meta(extra_json_schema={"propertyNames": _BASE64})
+]
 
 
 class ValueDigest(msgspec.Struct, frozen=True):
     """The digests of one declared value, and of its members if it is a set. `path` stands for its subject and field."""
 
-    path: bytes
-    digest: bytes
-    members: Annotated[dict[bytes, bytes], _BASE64_KEYS]
+    path: _Bytes
+    digest: _Bytes
+    members: _BytesByBytes
 
     def keyed(self, key: bytes) -> ValueDigest:
         """Returns the digests that may be stored. They need a key, because some values are secrets."""

@@ -273,7 +273,7 @@ def keep_in_a_snapshot(node, metrics):
     ask(node, "PUT", "/kept/key", bytes(5000))
     assert node.storectl("snapshot", "create", "kept").returncode == 0
     with metrics.expecting(rises("bucket_snapshot_bytes", bucket="kept")):
-        ask(node, "DELETE", "/kept/key")
+        ask(node, "DELETE", "/kept/key", status=204)
 
 
 def misbehave(node, metrics):
