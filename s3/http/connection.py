@@ -18,7 +18,7 @@ from cluster.base.errors import ClusterError
 from cluster.objects.model import Reader
 from s3.http.body import ConnectionBody
 from s3.http.client_socket import ClientSocket
-from s3.http.guard import MAX_HEAD_BYTES, HeadError, parse_head
+from s3.http.guard import MAX_HEAD_BYTES, HeadError, check_incomplete_head, parse_head
 from s3.http.lingering import linger
 from s3.http.responses import LAST_CHUNK, EarlyResponse, as_chunk, response_head, stream_head
 from s3.protocol.messages import BodyError, EarlyStart, Handler, RequestHead, Response
@@ -277,14 +277,8 @@ class Connection:
                 head = bytes(self._pending[: end + 4])
                 del self._pending[: end + 4]
                 return head
-            has_bare_lf = self._pending.find(b"\n\n", max(0, searched - 3)) >= 0
+            check_incomplete_head(self._pending, searched)
             searched = len(self._pending)
-            if searched > MAX_HEAD_BYTES or has_bare_lf:
-                raise HeadError(
-                    400,
-                    "RequestHeaderSectionTooLarge",
-                    "the request head is too large or malformed",
-                )
             data = await self._client.receive()
             # The connection may have been closed as idle after this task was woken. A response would then be cut.
             if not data or self.scope.cancel_called:

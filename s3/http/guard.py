@@ -24,6 +24,7 @@ _METHOD = re.compile(rb"[A-Z]{1,16}")
 _LENGTH_LINE = re.compile(rb"\ncontent-length:([^\r]*)", re.IGNORECASE)
 _MAX_LENGTH_DIGITS = 19
 _NO_CONTROLS = bytes((0x09, *range(0x20, 0x7F), *range(0x80, 0x100)))
+_TLS_HANDSHAKE = 0x16  # the first byte that an HTTPS client sends
 _BAD_LINE = "illegal request line"  # h11's words
 
 
@@ -63,6 +64,18 @@ def parse_head(raw: bytes, remote: str, tls: str = "") -> tuple[RequestHead, h11
         tls=tls,
     )
     return head, parser
+
+
+def check_incomplete_head(received: bytearray, checked: int) -> None:
+    """Raises HeadError if no further bytes can make a head valid. The first `checked` bytes have passed before."""
+    if not received:
+        return
+    if len(received) > MAX_HEAD_BYTES:
+        raise HeadError(400, "RequestHeaderSectionTooLarge", "the request head is too large")
+    if received.find(b"\n\n", max(0, checked - 1)) >= 0:
+        raise HeadError(400, "InvalidRequest", "a line does not end with CR LF")
+    if received[0] == _TLS_HANDSHAKE:
+        raise HeadError(400, "InvalidRequest", "this port does not use TLS")
 
 
 def _check_lines(raw: bytes) -> None:

@@ -178,7 +178,8 @@ class HttpServer:
         self._accepting.cancel()
         for connection in self._connections:
             connection.closing = True
-            if not connection.busy:
+            is_stranger = connection.reading_head and not connection.is_protected
+            if not connection.busy or is_stranger:
                 connection.scope.cancel()
 
     async def _supervise(self, work: Callable[[], Awaitable[None]]) -> None:

@@ -205,7 +205,7 @@ class ObjectRestore:
     def _refuse(self, addition: Addition) -> str:
         """Returns why a write must not be made, or ""."""
         if self._may_have_lost(addition):
-            return "The run may have lost the object that this key still has, so it stays. To compare them, add --into."
+            return "This object stays as it is, because the run has lost versions, and may show an older one. Compare them with --into."
         if not addition.destroys(self._versioning):
             return ""
         if isinstance(self._before, str):

@@ -136,6 +136,19 @@ async def test_a_client_that_does_not_read_cannot_delay_a_stop():
     assert not world.running
 
 
+async def test_half_a_head_does_not_delay_a_stop():
+    async with serving(head_seconds=3600, stop_seconds=3600) as world:
+        stream = await world.connect(b"GET / HT")
+        await ask(world, head("/echo"))  # by now, the server has read those bytes
+        world.server.stop()
+        assert await read_to_end(stream) == b""
+
+
+async def test_a_client_that_begins_with_tls_is_refused_at_once():
+    async with serving(head_seconds=3600, idle_seconds=3600) as world:
+        assert (await ask(world, b"\x16\x03\x01\x02\x00")).startswith(b"HTTP/1.1 400")
+
+
 async def test_a_stop_lets_a_request_finish():
     async with serving() as world:
         idle, busy = await world.connect(), await world.connect(head("/held", close=False))
