@@ -27,6 +27,10 @@ from s3.remote import RemoteRequest, with_retries
 
 _SHOWN_KEYS = 20
 _KEPT_SECONDS = 7 * 86_400
+_MAY_BE_LOST = (
+    "This object stays as it is, because the run has lost versions, and may show an older one in its place. To compare "
+    "the two, add --into."
+)
 
 
 @attrs.frozen(kw_only=True)
@@ -205,7 +209,7 @@ class ObjectRestore:
     def _refuse(self, addition: Addition) -> str:
         """Returns why a write must not be made, or ""."""
         if self._may_have_lost(addition):
-            return "This object stays as it is, because the run has lost versions, and may show an older one. Compare them with --into."
+            return _MAY_BE_LOST
         if not addition.destroys(self._versioning):
             return ""
         if isinstance(self._before, str):

@@ -176,7 +176,7 @@ def test_a_run_that_has_lost_a_version_does_not_cover_it_with_an_older_one(store
     assert "cannot read some objects" in restore(backup, store, "data", "--dry-run")
     give_up = "heal", "give-up", "data", "other", f"--version-id={version}", "--yes"
     backup.storectl(*give_up).check_returncode()
-    assert "may have lost the object" in restore(backup, store, "data", status=1)
+    assert "may show an older one" in restore(backup, store, "data", status=1)
     assert read_objects(s3, "data")["other"] == good
 
 
