@@ -223,6 +223,7 @@ load: $(STAMP) disk-packages .cache/minio/bin/minio
 	@set -f; $(BIN)/python -m tests.load $(SOURCE:%=--source=%) $(CASES)
 
 # BASE=COMMIT compares with another commit, and PEER=minio with MinIO. BENCH= takes options and the names of cases.
+# BASE=COMMIT BENCH=--bursts compares the CPU time of requests, even on a busy machine.
 # PEER=minio BENCH=--disks=xfs compares on models of hard disks, and needs root.
 # PEER=minio BENCH=--sizes measures a store at rest, and the ceiling of large machines.
 # BENCH=--overload measures three nodes with full links, and without spare CPU.

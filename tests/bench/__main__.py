@@ -19,6 +19,7 @@ import traceback
 from pathlib import Path
 
 from tests.bench import (
+    bursts,
     cases,
     chores,
     cleanup,
@@ -113,6 +114,8 @@ def _make_parser():
     parser.add_argument(
         "--ssds", type=int, choices=[0, 3, 6], default=0, help="for --disks: they hold our indexes"
     )
+    parser.add_argument("--bursts", action="store_true", help="for --base: CPU time of requests")
+    parser.add_argument("--workers", type=int, default=1, help="for --bursts (default: 1)")
     parser.add_argument("--overload", action="store_true", help="with full links or no spare CPU")
     parser.add_argument("--limping", action="store_true", help="beside a slow drive; needs root")
     parser.add_argument(
@@ -120,6 +123,7 @@ def _make_parser():
     )
     names = f"{' '.join(CASES)}; with --peer: {' '.join(versus.SETUPS)}"
     names += f", or single cells as SETUP:REQUEST,REQUEST of {' '.join(versus.REQUESTS)}"
+    names += "; with --bursts: SETUP:REQUEST,REQUEST for any size, as in put-30k or get-30k-alone"
     names += f"; with --disks: {' '.join(hard_disks.CASES)}"
     names += f"; with --overload: {' '.join(overload.CASES)}"
     names += f"; with --limping: {' '.join(limping.CASES)}"
@@ -136,6 +140,8 @@ def main(arguments):
         parser.error("--disks, --chart and --sizes need --peer=minio")
     if options.limping and (options.base or options.peer not in {None, "minio"}):
         parser.error("--limping compares only with --peer=minio")
+    if options.bursts and not options.base:
+        parser.error("--bursts needs --base")
     known = hard_disks.CASES if options.disks else versus.SETUPS if options.peer else CASES
     if options.overload:
         known = overload.CASES
@@ -144,6 +150,8 @@ def main(arguments):
     elif options.sizes:
         known = machine_sizes.CASES
     find = versus.choose_setup if known is versus.SETUPS else known.__contains__
+    if options.bursts:
+        known, find = bursts.USUAL, bursts.is_case
     unknown = [name for name in options.cases if not find(name)]
     if unknown:
         parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(known)}")
@@ -154,7 +162,7 @@ def main(arguments):
     except paired.UnknownCommitError as error:
         parser.error(str(error))
     has_network_case = not options.cases or not WITH_NETWORK.isdisjoint(options.cases)
-    compares_deployments = options.peer or options.overload or options.limping
+    compares_deployments = options.peer or options.overload or options.limping or options.bursts
     if compares_deployments or has_network_case:
         enter_network_namespace()
     # A terminated run must remove its gigabytes, too.
@@ -207,6 +215,10 @@ def _compare_deployments(options, chosen, scratch, pairs):
     bench = Bench(scratch, {}, options.quick, seconds=0.3 if options.quick else 3.0)
     if options.chart:
         return overview.measure_and_draw(options.chart, bench, options.pairs or 3)
+    if options.bursts:
+        count = options.pairs or 15
+        bursts.compare(chosen, options.base, bench, pairs=count, workers=options.workers)
+        return False
     if options.sizes:
         machine_sizes.compare(chosen, bench, pairs)
         return False
