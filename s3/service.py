@@ -14,6 +14,7 @@ import attrs
 import msgspec
 import trio
 
+from cluster.base.cohorts import join_cohort
 from cluster.base.errors import ClusterError
 from cluster.base.fair_budget import MAX_WAIT_SECONDS, holding
 from cluster.base.listening import address_group
@@ -299,6 +300,7 @@ class S3Service:
         if route.operation == POST_OBJECT:
             return await self._post_object(head, body, trace)
         verified, credential = await self._authenticate(sent, head, body, trace)
+        await join_cohort()
         if _ACTS_AS in head.headers:
             return await self._run_as_owner(head, route, body, verified, credential, trace)
         return await self._run_signed(head, route, body, verified, credential, trace)
@@ -482,6 +484,7 @@ class S3Service:
                 bucket = await access.look_up(request.bucket)
                 if isinstance(bucket, Bucket):
                     await note_first_use(context, request, bucket)
+            await join_cohort()
             return await self._call_handler(handler, operation.name, request.head, trace.memory)
         except ClusterError as error:
             if access.must_conceal(error, request.target):

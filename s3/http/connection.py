@@ -14,6 +14,7 @@ import h11
 import msgspec
 import trio
 
+from cluster.base.cohorts import join_cohort
 from cluster.base.errors import ClusterError
 from cluster.objects.model import Reader
 from s3.http.body import ConnectionBody
@@ -169,7 +170,9 @@ class Connection:
 
     async def _answer(self, handler: Handler, head: RequestHead, body: ConnectionBody) -> bool:
         """Calls the handler and sends its response. Returns whether the connection can be reused."""
+        await join_cohort()
         response = await handler.handle(head, body)
+        await join_cohort()
         self._begin_phase(busy=True, handling=False)
         keep = not response.close and body.is_worth_reading and _keeps_alive(head)
         self.is_download = head.method == "GET" and response.status < 300

@@ -9,6 +9,7 @@ from functools import partial
 import msgspec
 import trio
 
+from cluster.base.cohorts import join_cohort
 from cluster.base.errors import (
     DeleteMarkerError,
     NotFoundError,
@@ -204,6 +205,7 @@ class StoredObject:
             return ReadyBytes(b"")
         if version.body is not None and not version.body.count:
             return ReadyBytes(memoryview(await self._body())[start:stop])
+        await join_cohort()
         tried: set[DataId] = set()
         try:
             pieces, owners = await self.cut(start, stop)

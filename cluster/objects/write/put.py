@@ -9,6 +9,7 @@ import xxhash
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
+from cluster.base.cohorts import join_cohort
 from cluster.base.ids import UploadId
 from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.layout.document import Layout
@@ -73,6 +74,7 @@ async def put_body(
             async with context.quotas.meter(bucket, request.source, objects=objects) as source:
                 received = await put.receive(bucket, replace(request, source=source))
 
+        await join_cohort()
         is_sharded = bool(received.version.parts)  # even a plain PUT keeps its shards in a part
         if is_sharded:
             return await put.commit_shards(bucket, received)
@@ -110,6 +112,7 @@ class _Put:
         head = bytearray(INLINE_LIMIT + 1)
         is_copy = request.same_as is not None
         size = 0 if is_copy else await _fill(request.source, memoryview(head))
+        await join_cohort()
         members = context.registers.members_for(self._ref)
         await context.full_drives.require_record_space(members)
         # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
