@@ -5,7 +5,8 @@ leave a drive out (I37). The others merely decide which drives are asked first, 
 
 A drive that is found slow is avoided for a *hold* of 2 seconds, after which a request tries it again. Each relapse
 makes the hold four times as long, up to 32 seconds. The entry is forgotten when the drive keeps up after it has
-returned, or 30 seconds after its return. Times are in seconds of Trio's clock.
+returned, or 30 seconds after its return. Reads of shards hold for at least 10 seconds. Times are in seconds of Trio's
+clock.
 """
 
 import enum
@@ -29,6 +30,10 @@ class DriveAccess(enum.IntEnum):
 
 
 _FIRST_HOLD_SECONDS = 2.0
+# Each trial of a shard read over a slow link costs a hedge, and so bytes on the other links.
+_LEAST_HOLD_SECONDS = dict.fromkeys(DriveAccess, _FIRST_HOLD_SECONDS) | {
+    DriveAccess.SHARD_READ: 10.0
+}
 _LONGEST_HOLD_SECONDS = 32.0
 _BACKOFF = 4
 _RELAPSE_SECONDS = 30.0
@@ -105,7 +110,7 @@ class SlowDrives:
                 if now >= entry.returns_at:
                     entry.since = now
             entry.is_limping = now >= entry.since + _LIMPING_SECONDS
-            entry.schedule_trial(access, max(entry.trial_at, now + _FIRST_HOLD_SECONDS))
+            entry.schedule_trial(access, max(entry.trial_at, now + _LEAST_HOLD_SECONDS[access]))
 
     def note_timely(self, access: DriveAccess, drives: Iterable[DriveId], now: float) -> None:
         """Lets the drives return that await a trial, and forgets those that have returned already.

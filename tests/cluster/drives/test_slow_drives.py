@@ -29,24 +29,28 @@ def test_no_lost_race_lets_a_write_leave_a_drive_out(access):
         assert not table.find(SHARD_WRITE, now + 1.5)
 
 
-@pytest.mark.parametrize("access", READS)
 @pytest.mark.parametrize(
-    ("times", "returns_at"),
+    ("accesses", "times", "returns_at"),
     [
-        ([0], 2),
-        ([0, 0, 1], 3),  # requests that ran at the same time are no relapse
-        ([0, 2], 10),
-        ([0, 2, 10], 42),
-        ([0, 2, 10, 42], 74),
-        ([0, 2, 40], 42),
+        ((LOOKUP, SCAN), [0], 2),
+        ((LOOKUP, SCAN), [0, 0, 1], 3),  # requests that ran at the same time are no relapse
+        ((LOOKUP, SCAN), [0, 2], 10),
+        ((LOOKUP, SCAN), [0, 2, 10], 42),
+        ((LOOKUP, SCAN), [0, 2, 10, 42], 74),
+        ((LOOKUP, SCAN), [0, 2, 40], 42),
+        ((SHARD_READ,), [0], 10),
+        ((SHARD_READ,), [0, 0, 1], 11),
+        ((SHARD_READ,), [0, 10, 20], 52),
+        ((SHARD_READ,), [0, 10, 50], 60),
     ],
 )
-def test_each_relapse_lengthens_the_hold(access, times, returns_at):
-    table = slow_at(access, *times)
-    assert avoiding(table, returns_at - 0.1) == {access}
-    assert not avoiding(table, returns_at)
-    assert not avoiding(table, returns_at + 30)
-    assert not any(table.entries.values())
+def test_each_relapse_lengthens_the_hold(accesses, times, returns_at):
+    for access in accesses:
+        table = slow_at(access, *times)
+        assert avoiding(table, returns_at - 0.1) == {access}
+        assert not avoiding(table, returns_at)
+        assert not avoiding(table, returns_at + 30)
+        assert not any(table.entries.values())
 
 
 def test_a_timely_read_ends_no_hold_but_prevents_a_relapse():

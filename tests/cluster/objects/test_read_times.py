@@ -50,18 +50,18 @@ def test_a_slow_drive_is_retried_later_and_judged_by_the_new_result():
     times.note_given_up(SLOW, 0.5, 0.5)
     times.note_given_up(SLOW, 0.5, 1.0)
     assert times.is_slow(SLOW, 1.0)
-    assert times.is_slow(SLOW, 2.9)
-    assert not times.is_slow(SLOW, 3.0)
-    times.note_given_up(SLOW, 0.03, 4.0)  # late again, and not waited for as long
-    assert times.is_slow(SLOW, 11.9)
-    times.note(SLOW, 0.002, 12.0)  # from its cache
-    assert not times.is_slow(SLOW, 12.0)
-    times.note(SLOW, 0.5, 13.0)
-    assert times.is_slow(SLOW, 44.9)
+    assert times.is_slow(SLOW, 10.9)
+    assert not times.is_slow(SLOW, 11.0)
+    times.note_given_up(SLOW, 0.03, 12.0)  # late again, and not waited for as long
+    assert times.is_slow(SLOW, 21.9)
+    times.note(SLOW, 0.002, 22.0)  # from its cache
+    assert not times.is_slow(SLOW, 22.0)
+    times.note(SLOW, 0.5, 23.0)
+    assert times.is_slow(SLOW, 54.9)
     for _ in range(20):
-        times.note(SLOW, 0.002, 45.0)
-    times.note(SLOW, 0.5, 46.0)  # it has recovered, so one slow read means nothing
-    assert not times.is_slow(SLOW, 46.0)
+        times.note(SLOW, 0.002, 55.0)
+    times.note(SLOW, 0.5, 56.0)  # it has recovered, so one slow read means nothing
+    assert not times.is_slow(SLOW, 56.0)
 
 
 def test_one_stall_that_delays_all_reads_of_a_drive_does_not_mark_it_as_slow():
